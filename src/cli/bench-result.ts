@@ -26,43 +26,45 @@ export class BenchResult {
    * The histogram. Entry `i` counts the calls that took more than 1.01^(i-1) and at most 1.01^i
    * microseconds.
    */
-  readonly #counts: number[] = [];
-  #calls = 0;
+  readonly #bucketCounts: number[] = [];
+  #callCount = 0;
   #slowestMs = 0;
 
   record(ms: number, error?: RpcError): void {
-    const code = error?.code ?? 'OK';
-    const outcome = this.#outcomes.get(code) ?? { calls: 0, ...(error && { message: error.message }) };
+    const statusCode = error?.code ?? 'OK';
+    const outcome = this.#outcomes.get(statusCode) ?? { calls: 0, ...(error && { message: error.message }) };
     outcome.calls++;
-    this.#outcomes.set(code, outcome);
-    const step = Math.max(0, Math.ceil(Math.log(ms * 1_000) / LOG_BUCKET_RATIO));
-    this.#counts[step] = (this.#counts[step] ?? 0) + 1;
-    this.#calls++;
+    this.#outcomes.set(statusCode, outcome);
+    const bucketIndex = Math.max(0, Math.ceil(Math.log(ms * 1_000) / LOG_BUCKET_RATIO));
+    this.#bucketCounts[bucketIndex] = (this.#bucketCounts[bucketIndex] ?? 0) + 1;
+    this.#callCount++;
     this.#slowestMs = Math.max(this.#slowestMs, ms);
   }
 
   statistics(seconds: number): BenchStatistics {
-    const calls = this.#calls;
+    const callCount = this.#callCount;
     return {
-      calls,
-      callsPerSecond: calls / seconds,
-      failedShare: calls === 0 ? 0 : 1 - (this.#outcomes.get('OK')?.calls ?? 0) / calls,
-      p50Ms: this.#percentile(0.5),
-      p90Ms: this.#percentile(0.9),
-      p99Ms: this.#percentile(0.99),
-      p999Ms: this.#percentile(0.999),
+      calls: callCount,
+      callsPerSecond: callCount / seconds,
+      failedShare: callCount === 0 ? 0 : 1 - (this.#outcomes.get('OK')?.calls ?? 0) / callCount,
+      p50Ms: this.#percentileMs(0.5),
+      p90Ms: this.#percentileMs(0.9),
+      p99Ms: this.#percentileMs(0.99),
+      p999Ms: this.#percentileMs(0.999),
       slowestMs: this.#slowestMs,
       outcomes: [...this.#outcomes].map(([code, outcome]) => ({ code, ...outcome })).sort((a, b) => b.calls - a.calls),
     };
   }
 
-  #percentile(share: number): number {
-    let left = share * this.#calls;
-    const step = this.#counts.findIndex((count = 0) => {
-      left -= count;
-      return count > 0 && left <= 0;
+  #percentileMs(share: number): number {
+    let callsLeft = share * this.#callCount;
+    const bucketIndex = this.#bucketCounts.findIndex((count = 0) => {
+      callsLeft -= count;
+      return count > 0 && callsLeft <= 0;
     });
-    return step === -1 ? this.#slowestMs : Math.min(Math.exp(step * LOG_BUCKET_RATIO) / 1_000, this.#slowestMs);
+    return bucketIndex === -1
+      ? this.#slowestMs
+      : Math.min(Math.exp(bucketIndex * LOG_BUCKET_RATIO) / 1_000, this.#slowestMs);
   }
 }
 
@@ -73,12 +75,12 @@ export function statisticsLines(statistics: BenchStatistics): readonly string[] 
   const { calls, callsPerSecond, failedShare, outcomes } = statistics;
   const rows = [
     ['calls', `${calls} (${callsPerSecond.toFixed(callsPerSecond < 100 ? 1 : 0)} a second)`],
-    ['failed', failedShare === 0 ? 'none' : shareText(failedShare)],
-    ['p50', timeText(statistics.p50Ms)],
-    ['p90', timeText(statistics.p90Ms)],
-    ['p99', timeText(statistics.p99Ms)],
-    ['p99.9', timeText(statistics.p999Ms)],
-    ['slowest', timeText(statistics.slowestMs)],
+    ['failed', failedShare === 0 ? 'none' : formatPercent(failedShare)],
+    ['p50', formatDuration(statistics.p50Ms)],
+    ['p90', formatDuration(statistics.p90Ms)],
+    ['p99', formatDuration(statistics.p99Ms)],
+    ['p99.9', formatDuration(statistics.p999Ms)],
+    ['slowest', formatDuration(statistics.slowestMs)],
   ];
   const errors = outcomes
     .filter(({ code }) => code !== 'OK')
@@ -86,11 +88,11 @@ export function statisticsLines(statistics: BenchStatistics): readonly string[] 
   return [...rows.map(([name = '', value]) => `${name.padEnd(10)}${value}`), ...errors];
 }
 
-function timeText(ms: number): string {
+function formatDuration(ms: number): string {
   return ms < 999.5 ? `${ms.toPrecision(3)} ms` : `${(ms / 1_000).toPrecision(3)} s`;
 }
 
-function shareText(share: number): string {
+function formatPercent(share: number): string {
   return `${Number((100 * share).toPrecision(2))} %`;
 }
 
@@ -100,40 +102,46 @@ function shareText(share: number): string {
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readLimits(text: string): (statistics: BenchStatistics) => readonly string[] {
-  const checks = text.split(',').map((part) => {
-    const [, name = '', sign, number, unit = ''] =
+  const limitChecks = text.split(',').map((part) => {
+    const [, name = '', comparison, numberText, unit = ''] =
       /^\s*([a-z][\w.]*)\s*([<>])\s*(\d+(?:\.\d+)?)\s*([a-z%]*)\s*$/u.exec(part) ?? [];
-    const quantity = QUANTITIES.get(name);
-    const factor = quantity?.units[unit];
-    if (quantity === undefined || factor === undefined)
+    const quantity = BENCH_QUANTITIES.get(name);
+    const unitFactor = quantity?.units[unit];
+    if (quantity === undefined || unitFactor === undefined)
       throw new RpcError(
         'INVALID_ARGUMENT',
         `expected limits such as p99>50ms,failed>0.1%,rate<1000, got ${JSON.stringify(part)}`,
       );
-    const limit = Number(number) * factor;
+    const limit = Number(numberText) * unitFactor;
     return (statistics: BenchStatistics): readonly string[] => {
       const value = quantity.read(statistics);
-      return (sign === '>' ? value > limit : value < limit) ? [`${part.trim()}: it was ${quantity.text(value)}`] : [];
+      return (comparison === '>' ? value > limit : value < limit)
+        ? [`${part.trim()}: it was ${quantity.text(value)}`]
+        : [];
     };
   });
-  return (statistics) => checks.flatMap((check) => check(statistics));
+  return (statistics) => limitChecks.flatMap((check) => check(statistics));
 }
 
-interface Quantity {
+interface BenchQuantity {
   readonly read: (statistics: BenchStatistics) => number;
   readonly text: (value: number) => string;
   /** The factor that converts each accepted unit to the unit of `read`. */
   readonly units: Readonly<Record<string, number>>;
 }
 
-const time = (read: Quantity['read']): Quantity => ({ read, text: timeText, units: { ms: 1, s: 1_000 } });
+const timeQuantity = (read: BenchQuantity['read']): BenchQuantity => ({
+  read,
+  text: formatDuration,
+  units: { ms: 1, s: 1_000 },
+});
 
-const QUANTITIES: ReadonlyMap<string, Quantity> = new Map([
-  ['p50', time(({ p50Ms }) => p50Ms)],
-  ['p90', time(({ p90Ms }) => p90Ms)],
-  ['p99', time(({ p99Ms }) => p99Ms)],
-  ['p99.9', time(({ p999Ms }) => p999Ms)],
-  ['slowest', time(({ slowestMs }) => slowestMs)],
-  ['failed', { read: ({ failedShare }) => failedShare, text: shareText, units: { '%': 0.01 } }],
+const BENCH_QUANTITIES: ReadonlyMap<string, BenchQuantity> = new Map([
+  ['p50', timeQuantity(({ p50Ms }) => p50Ms)],
+  ['p90', timeQuantity(({ p90Ms }) => p90Ms)],
+  ['p99', timeQuantity(({ p99Ms }) => p99Ms)],
+  ['p99.9', timeQuantity(({ p999Ms }) => p999Ms)],
+  ['slowest', timeQuantity(({ slowestMs }) => slowestMs)],
+  ['failed', { read: ({ failedShare }) => failedShare, text: formatPercent, units: { '%': 0.01 } }],
   ['rate', { read: ({ callsPerSecond }) => callsPerSecond, text: (value) => value.toFixed(0), units: { '': 1 } }],
 ]);

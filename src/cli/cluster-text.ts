@@ -29,18 +29,18 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
  * by method, and then with the busiest node first.
  */
 export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])[] {
-  const sorted = [...rates].sort(
+  const sortedRates = [...rates].sort(
     (a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond,
   );
-  const rows = sorted.map(
+  const rows = sortedRates.map(
     ({ method, nodeId, callsPerSecond, failedShare, p50Ms, p99Ms, inFlight }): readonly Cell[] => {
       return [
         method,
         nodeId,
         callsPerSecond.toFixed(1),
-        failedCell(failedShare),
-        callsPerSecond === 0 ? '-' : msText(p50Ms),
-        callsPerSecond === 0 ? '-' : msText(p99Ms),
+        failedShareCell(failedShare),
+        callsPerSecond === 0 ? '-' : formatMs(p50Ms),
+        callsPerSecond === 0 ? '-' : formatMs(p99Ms),
         String(inFlight),
       ];
     },
@@ -59,26 +59,26 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
       String(service.workers),
       capacity === undefined ? String(usedSlots) : warnIf(usedSlots >= capacity, `${usedSlots} of ${capacity}`),
       warnIf(waitingCalls > 0, String(waitingCalls)),
-      waitingCalls === 0 ? '-' : warnIf(true, msText(service.longestWaitMs)),
-      ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : msText(ms))),
+      waitingCalls === 0 ? '-' : warnIf(true, formatMs(service.longestWaitMs)),
+      ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : formatMs(ms))),
       service.itemsPerSecond.toFixed(1),
-      ...(hasModels ? [service.failedShare, service.failedRequestShare].map(failedCell) : []),
+      ...(hasModels ? [service.failedShare, service.failedRequestShare].map(failedShareCell) : []),
     ];
   });
-  const failures = hasModels ? ['FAILED RUNS', 'FAILED REQUESTS'] : [];
+  const failureHeadings = hasModels ? ['FAILED RUNS', 'FAILED REQUESTS'] : [];
   return [
-    ['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failures],
+    ['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failureHeadings],
     ...rows,
   ];
 }
 
-function failedCell(share: number | undefined): Cell {
+function failedShareCell(share: number | undefined): Cell {
   if (share === undefined) return '-';
-  const text = `${(share * 100).toFixed(1)} %`;
-  return share === 0 ? text : { text, style: 'bad' };
+  const percentText = `${(share * 100).toFixed(1)} %`;
+  return share === 0 ? percentText : { text: percentText, style: 'bad' };
 }
 
-function msText(ms: number): string {
+function formatMs(ms: number): string {
   return ms < 10_000 ? `${ms} ms` : `${Math.round(ms / 1_000)} s`;
 }
 
@@ -87,8 +87,10 @@ function msText(ms: number): string {
  * is.
  */
 export function summaryText({ nodes, hasQuorum, seenBy }: ClusterStatus): string {
-  const counts = (['alive', 'suspect', 'failed', 'left'] as const).map((state) => `${countOf(nodes, state)} ${state}`);
-  return `${counts.join(', ')}; ${hasQuorum ? 'quorum' : 'NO QUORUM'}, as ${seenBy} sees it`;
+  const stateCountTexts = (['alive', 'suspect', 'failed', 'left'] as const).map(
+    (state) => `${countOf(nodes, state)} ${state}`,
+  );
+  return `${stateCountTexts.join(', ')}; ${hasQuorum ? 'quorum' : 'NO QUORUM'}, as ${seenBy} sees it`;
 }
 
 /** Counts the nodes that are in the given state. */
@@ -110,49 +112,53 @@ export interface CheckedNode {
  * soon, or a difference from the first responding node in member states, gossip key or clock.
  */
 export function problemsIn(checked: readonly CheckedNode[], now: number): readonly string[] {
-  const [first] = checked.filter(({ status }) => status !== undefined);
-  if (first?.status === undefined) return checked.map(({ nodeId, error }) => `${nodeId} did not answer: ${error}`);
-  const reference = first.status;
+  const [referenceNode] = checked.filter(({ status }) => status !== undefined);
+  if (referenceNode?.status === undefined)
+    return checked.map(({ nodeId, error }) => `${nodeId} did not answer: ${error}`);
+  const referenceStatus = referenceNode.status;
   return checked.flatMap(({ nodeId, status, error, clockAheadMs = 0 }) => {
     if (status === undefined) return [`${nodeId} did not answer: ${error}`];
-    const aheadMs = clockAheadMs - (first.clockAheadMs ?? 0);
+    const aheadMs = clockAheadMs - (referenceNode.clockAheadMs ?? 0);
     const { generation } = status.security;
     return [
-      ...differentStates(status, reference),
-      ...(generation === reference.security.generation
+      ...stateDisagreements(status, referenceStatus),
+      ...(generation === referenceStatus.security.generation
         ? []
-        : [`${nodeId} has gossip key ${generation}, ${reference.seenBy} has ${reference.security.generation}`]),
+        : [
+            `${nodeId} has gossip key ${generation}, ${referenceStatus.seenBy} has ${referenceStatus.security.generation}`,
+          ]),
       ...(Math.abs(aheadMs) < MAX_CLOCK_DIFFERENCE_MS
         ? []
         : [
-            `the clock of ${nodeId} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${reference.seenBy}`,
+            `the clock of ${nodeId} is ${durationText(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${referenceStatus.seenBy}`,
           ]),
-      ...expiringCertificate(nodeId, status, now),
+      ...expiryWarnings(nodeId, status, now),
     ];
   });
 }
 
-function expiringCertificate(nodeId: string, status: ClusterStatus, now: number): readonly string[] {
+function expiryWarnings(nodeId: string, status: ClusterStatus, now: number): readonly string[] {
   const { certificateExpiresMs = Number.POSITIVE_INFINITY, certificateLifeMs, expiringAuthority } = status;
-  const leftMs = certificateExpiresMs - now;
-  if (leftMs > expiryNoticeMs(certificateLifeMs)) return [];
-  const authority = expiringAuthority === undefined ? '' : `the authority ${JSON.stringify(expiringAuthority)} of `;
+  const remainingMs = certificateExpiresMs - now;
+  if (remainingMs > expiryNoticeMs(certificateLifeMs)) return [];
+  const authorityPrefix =
+    expiringAuthority === undefined ? '' : `the authority ${JSON.stringify(expiringAuthority)} of `;
   return [
-    `${authority}the certificate of ${nodeId} ${leftMs < 0 ? 'has expired' : `expires in ${durationText(leftMs)}`}`,
+    `${authorityPrefix}the certificate of ${nodeId} ${remainingMs < 0 ? 'has expired' : `expires in ${durationText(remainingMs)}`}`,
   ];
 }
 
-function differentStates(one: ClusterStatus, reference: ClusterStatus): readonly string[] {
-  const statesIn = ({ nodes }: ClusterStatus): ReadonlyMap<string, string> =>
+function stateDisagreements(one: ClusterStatus, reference: ClusterStatus): readonly string[] {
+  const statesByNodeId = ({ nodes }: ClusterStatus): ReadonlyMap<string, string> =>
     new Map(nodes.map(({ nodeId, state }) => [nodeId, state]));
-  const [statesHere, statesThere] = [statesIn(one), statesIn(reference)];
+  const [nodeStates, referenceStates] = [statesByNodeId(one), statesByNodeId(reference)];
   const nodeIds = new Set([...reference.nodes, ...one.nodes].map(({ nodeId }) => nodeId));
   return [...nodeIds].flatMap((nodeId) => {
-    const [here, there] = [statesHere.get(nodeId) ?? 'unknown', statesThere.get(nodeId) ?? 'unknown'];
+    const [nodeState, referenceState] = [nodeStates.get(nodeId) ?? 'unknown', referenceStates.get(nodeId) ?? 'unknown'];
     // Nodes forget a failed or departed member at different times, so such a difference is
     // harmless.
-    if (here === there || (GONE_STATES.has(here) && GONE_STATES.has(there))) return [];
-    return [`${one.seenBy} sees ${nodeId} as ${here}, ${reference.seenBy} as ${there}`];
+    if (nodeState === referenceState || (GONE_STATES.has(nodeState) && GONE_STATES.has(referenceState))) return [];
+    return [`${one.seenBy} sees ${nodeId} as ${nodeState}, ${reference.seenBy} as ${referenceState}`];
   });
 }
 

@@ -36,12 +36,15 @@ export function withConnectionOptions(command: Command): Command {
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function splitAddress(args: readonly string[]): { readonly address: string; readonly rest: readonly string[] } {
-  const [first, ...rest] = args;
-  if (first !== undefined && parseAddress(first) !== undefined) return { address: first, rest };
+  const [firstArg, ...rest] = args;
+  if (firstArg !== undefined && parseAddress(firstArg) !== undefined) return { address: firstArg, rest };
   const { RPCNET_ADDR: address } = process.env;
   if (address !== undefined) return { address, rest: args };
-  const given = first === undefined ? 'none' : describe(first);
-  throw new RpcError('INVALID_ARGUMENT', `expected the address of a server, for example 127.0.0.1:4000, got ${given}`);
+  const receivedText = firstArg === undefined ? 'none' : describe(firstArg);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `expected the address of a server, for example 127.0.0.1:4000, got ${receivedText}`,
+  );
 }
 
 /**
@@ -82,9 +85,9 @@ export async function connect(
  */
 export async function readIdentity(flags: ConnectionFlags): Promise<ClientOptions> {
   const { RPCNET_CA, RPCNET_CERT, RPCNET_KEY, RPCNET_SERVER_NAME } = process.env;
-  const named = { ca: flags.ca ?? RPCNET_CA, cert: flags.cert ?? RPCNET_CERT, key: flags.key ?? RPCNET_KEY };
-  const isNamed = Object.values(named).some((path) => path !== undefined);
-  const paths = isNamed ? named : findDevelopmentFiles();
+  const configuredPaths = { ca: flags.ca ?? RPCNET_CA, cert: flags.cert ?? RPCNET_CERT, key: flags.key ?? RPCNET_KEY };
+  const hasConfiguredPath = Object.values(configuredPaths).some((path) => path !== undefined);
+  const paths = hasConfiguredPath ? configuredPaths : findDevelopmentFiles();
   const serverName = flags.serverName ?? RPCNET_SERVER_NAME;
   const files = await Promise.all(
     Object.entries(paths).map(async ([name, path]) => (path === undefined ? [] : [[name, await readPem(name, path)]])),

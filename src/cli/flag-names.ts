@@ -4,14 +4,16 @@ import type { LogFields, Logger } from '../base/interfaces/environment.ts';
 
 /** Replaces each option name in a message with the corresponding command-line flag. */
 export function withFlagNames(message: string): string {
-  const [codeOnly] = OPTIONS_WITHOUT_FLAG.exec(message) ?? [];
+  const [optionWithoutFlag] = OPTIONS_WITHOUT_FLAG.exec(message) ?? [];
   return message
     .replace(/ \(gossipAddress [^)]*\)/u, '')
-    .replace(/\b[a-z]+(?:[A-Z][a-z]+)+\b/gu, (name) => FLAGS[name] ?? name)
-    .replace(/\b[Tt]he option (\w+)/gu, (whole, name: string) => WORD_FLAGS[name] ?? whole)
-    .concat(codeOnly ? ` (${codeOnly} has no flag: use startGateway or exposeServer of rpcnet/models)` : '')
+    .replace(/\b[a-z]+(?:[A-Z][a-z]+)+\b/gu, (name) => FLAGS_BY_OPTION[name] ?? name)
+    .replace(/\b[Tt]he option (\w+)/gu, (whole, name: string) => ONE_WORD_OPTION_FLAGS[name] ?? whole)
+    .concat(
+      optionWithoutFlag ? ` (${optionWithoutFlag} has no flag: use startGateway or exposeServer of rpcnet/models)` : '',
+    )
     .replace(/^Expected (\w+)(?= to be |\[)/u, (whole, name: string) =>
-      WORD_FLAGS[name] ? `Expected ${WORD_FLAGS[name]}` : whole,
+      ONE_WORD_OPTION_FLAGS[name] ? `Expected ${ONE_WORD_OPTION_FLAGS[name]}` : whole,
     );
 }
 
@@ -44,7 +46,7 @@ export function loggerWithFlagNames(logger: Logger): Logger {
 const OPTIONS_WITHOUT_FLAG =
   /\b(?:max(?:BufferedBytes|Members|Connections\w*|Calls|ServerCalls)|serverName|connectTimeoutMs|expel\(\))/u;
 
-const FLAGS: Readonly<Record<string, string>> = {
+const FLAGS_BY_OPTION: Readonly<Record<string, string>> = {
   waitForWorkerMs: '--wait',
   maxWaitingCalls: '--max-waiting',
   graceMs: '--grace',
@@ -66,7 +68,7 @@ const FLAGS: Readonly<Record<string, string>> = {
  * Options whose names are also ordinary words. Such a name is replaced only in phrases that clearly
  * refer to the option, such as "the option http".
  */
-const WORD_FLAGS: Readonly<Record<string, string>> = {
+const ONE_WORD_OPTION_FLAGS: Readonly<Record<string, string>> = {
   http: '--http',
   identity: '--certs',
   servers: '--server',

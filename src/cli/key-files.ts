@@ -18,24 +18,24 @@ export async function readKeys(
   variable: string,
   logger?: Pick<Logger, 'warn'>,
 ): Promise<ApiKey[]> {
-  const lines = file === undefined ? entriesOf(variable) : (await readText(file, variable)).split(LINE_END);
+  const lines = file === undefined ? readEnvEntries(variable) : (await readKeyFileText(file, variable)).split(LINE_END);
   const keys = lines.flatMap((line, index): ApiKey[] => {
     const [, key = '', name] = /^(\S*)\s*(?:\s#+\s*(.*))?$/su.exec(line.trim()) ?? [undefined, line.trim()];
     if (key === '' || key.startsWith('#')) return [];
-    const place = file === undefined ? `entry ${index + 1} of ${variable}` : `${file}, line ${index + 1}`;
+    const keyLocation = file === undefined ? `entry ${index + 1} of ${variable}` : `${file}, line ${index + 1}`;
     if (!isKey(key))
       throw new RpcError(
         'INVALID_ARGUMENT',
-        `${place}: expected a key of ASCII characters without spaces, and at most " # name" after it`,
+        `${keyLocation}: expected a key of ASCII characters without spaces, and at most " # name" after it`,
       );
     if (/^["']|["']$|,|^[A-Z][A-Z\d_]*=[^=]/u.test(withoutQuotes(key)))
       logger?.warn(
         'a quote, a comma or NAME= counts as part of an API key: if it is not, write only the key, one on each line',
-        { place },
+        { place: keyLocation },
       );
-    else if (variable === 'RPCNET_API_KEYS' && SHORT_KEY.test(withoutQuotes(key)))
+    else if (variable === 'RPCNET_API_KEYS' && SHORT_KEY_PATTERN.test(withoutQuotes(key)))
       logger?.warn('an API key is so short that it may be a word of a comment: remove it, or use a longer one', {
-        place,
+        place: keyLocation,
       });
     return [name ? { key, name } : key];
   });
@@ -48,7 +48,7 @@ export async function readKeys(
  * Splits the value of an environment variable into entries at line ends and commas.
  * @throws RpcError if a comma could either separate two keys or be part of a comment
  */
-function entriesOf(variable: string): string[] {
+function readEnvEntries(variable: string): string[] {
   const lines = (process.env[variable] ?? '').split(LINE_END);
   const hasKeys = lines.some((line) => /^[\s,]*[^\s,#]/u.test(line));
   return lines.flatMap((line, index) => {
@@ -70,24 +70,27 @@ function entriesOf(variable: string): string[] {
  * the `#`.
  */
 function isUnambiguous(entries: readonly string[]): boolean {
-  const first = entries.findIndex((entry) => /(?:^|\s)#/u.test(entry));
-  const rest = first < 0 ? [] : entries.slice(first).filter((entry) => entry !== '');
-  const commentPrefixes = rest.map((entry) => /^[^\s#]\S*\s+(#\s?)[^#]+$/u.exec(entry)?.[1]);
-  return rest.length <= 1 || commentPrefixes.every((mark) => mark !== undefined && mark === commentPrefixes[0]);
+  const firstCommentIndex = entries.findIndex((entry) => /(?:^|\s)#/u.test(entry));
+  const entriesFromComment =
+    firstCommentIndex < 0 ? [] : entries.slice(firstCommentIndex).filter((entry) => entry !== '');
+  const commentPrefixes = entriesFromComment.map((entry) => /^[^\s#]\S*\s+(#\s?)[^#]+$/u.exec(entry)?.[1]);
+  return (
+    entriesFromComment.length <= 1 || commentPrefixes.every((mark) => mark !== undefined && mark === commentPrefixes[0])
+  );
 }
 
 /**
  * Matches a suspiciously short key: fewer than eight characters, or a word of fewer than sixteen
  * letters. Only the keys of clients are checked, because those keys grant access to the gateway.
  */
-const SHORT_KEY = /^(?:.{1,7}|[a-z]{1,15})$/iu;
+const SHORT_KEY_PATTERN = /^(?:.{1,7}|[a-z]{1,15})$/iu;
 const LINE_END = /\r\n?|\n/u;
 
 /**
  * Reads a key file as UTF-8, or as UTF-16 if it has that byte order mark, as files written by
  * PowerShell do.
  */
-async function readText(file: string, variable: string): Promise<string> {
+async function readKeyFileText(file: string, variable: string): Promise<string> {
   try {
     const bytes = await readFile(file);
     return bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');

@@ -17,13 +17,13 @@ export interface MethodText {
 export function methodText(layout: MethodLayout | undefined): MethodText {
   if (layout === undefined) return { request: 'Uint8Array', response: 'Uint8Array' };
   const types = layoutTypes(layout);
-  const text = (schema: string): string =>
+  const schemaText = (schema: string): string =>
     typeText(readLayoutType(schema), { types, enclosingTypes: [], expanded: { count: 0, characters: 0 } });
   const { request, response, error } = layout;
   return {
-    request: text(request),
-    response: response === undefined ? 'void' : text(response),
-    ...(error === undefined ? {} : { error: text(error) }),
+    request: schemaText(request),
+    response: response === undefined ? 'void' : schemaText(response),
+    ...(error === undefined ? {} : { error: schemaText(error) }),
   };
 }
 
@@ -38,7 +38,7 @@ export function signatureText(name: string, kind: MethodKind, { request, respons
   return `${name}(${parameters}): ${isStreamOfResponses ? `Stream<${response}>` : response}`;
 }
 
-interface TextContext {
+interface TypeTextContext {
   readonly types: LayoutTypes;
   /** The names of the enclosing types that are being expanded. Used to stop at a recursive type. */
   readonly enclosingTypes: readonly string[];
@@ -50,22 +50,22 @@ interface TextContext {
   readonly expanded: { count: number; characters: number };
 }
 
-function typeText(type: LayoutType, context: TextContext): string {
+function typeText(type: LayoutType, context: TypeTextContext): string {
   switch (type.kind) {
     case 'reference': {
-      const found = resolveReference(type, context.types);
+      const resolvedType = resolveReference(type, context.types);
       if (
-        found === undefined ||
+        resolvedType === undefined ||
         context.enclosingTypes.includes(type.name) ||
-        ++context.expanded.count > MAX_EXPANSIONS
+        ++context.expanded.count > MAX_TYPE_EXPANSIONS
       )
         return '…';
       if (context.expanded.characters > MAX_EXPANDED_CHARACTERS) return '…';
-      context.expanded.characters += layoutText(found).length;
-      return typeText(found, { ...context, enclosingTypes: [...context.enclosingTypes, type.name] });
+      context.expanded.characters += layoutText(resolvedType).length;
+      return typeText(resolvedType, { ...context, enclosingTypes: [...context.enclosingTypes, type.name] });
     }
     case 'scalar':
-      return SCALARS[type.name] ?? type.name;
+      return SCALAR_TYPE_NAMES[type.name] ?? type.name;
     case 'literals':
       return type.values.map(layoutLiteralText).join(' | ');
     case 'struct':
@@ -93,14 +93,14 @@ function typeText(type: LayoutType, context: TextContext): string {
   }
 }
 
-function fieldsText(fields: readonly LayoutField[], context: TextContext): string {
-  const shown = fields
+function fieldsText(fields: readonly LayoutField[], context: TypeTextContext): string {
+  const fieldTexts = fields
     .filter(({ isReserved }) => !isReserved)
     .map(
       ({ name, optional, type }) =>
         `${/^[\w$]+$/u.test(name) ? name : JSON.stringify(name)}${optional ? '?' : ''}: ${typeText(type, context)}`,
     );
-  return shown.length === 0 ? '{}' : `{ ${shown.join(', ')} }`;
+  return fieldTexts.length === 0 ? '{}' : `{ ${fieldTexts.join(', ')} }`;
 }
 
 function compositeText(name: string, parts: readonly string[]): string {
@@ -141,7 +141,7 @@ function compositeText(name: string, parts: readonly string[]): string {
  * variant.
  */
 const MAX_DISCRIMINANT_LENGTH = 100;
-const MAX_EXPANSIONS = 1_000;
+const MAX_TYPE_EXPANSIONS = 1_000;
 const MAX_EXPANDED_CHARACTERS = 65_536;
 
-const SCALARS: Readonly<Record<string, string>> = { bytes: 'Uint8Array', date: 'Date', json: 'Json' };
+const SCALAR_TYPE_NAMES: Readonly<Record<string, string>> = { bytes: 'Uint8Array', date: 'Date', json: 'Json' };

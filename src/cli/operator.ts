@@ -29,12 +29,12 @@ export function operatorOptions(
   { cert }: ClientOptions,
   flags: OperatorFlags,
 ): { readonly looking: CallOptions; readonly changing: CallOptions } {
-  const as = (nodeId: string): CallOptions => ({ metadata: { [NODE_ID_KEY]: nodeId } });
-  return { looking: as(flags.as ?? nameIn(cert) ?? ANY_NODE), changing: as(ANY_NODE) };
+  const optionsAsNode = (nodeId: string): CallOptions => ({ metadata: { [NODE_ID_KEY]: nodeId } });
+  return { looking: optionsAsNode(flags.as ?? nameInCertificate(cert) ?? ANY_NODE), changing: optionsAsNode(ANY_NODE) };
 }
 
 /** Returns the node id that a certificate names, if any. */
-function nameIn(cert: Pem | undefined): string | undefined {
+function nameInCertificate(cert: Pem | undefined): string | undefined {
   return cert === undefined ? undefined : nodeIdIn(toPeerCertificate(parseCertificates(cert, 'cert')[0]));
 }
 
@@ -49,16 +49,16 @@ export function connectAsOperator(
   identity: ClientOptions,
   flags: OperatorFlags,
 ): Promise<Client> {
-  const token = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
+  const joinToken = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
   const [address, expectPeer] = typeof to === 'string' ? [to, undefined] : [to.address, expectNode(to, identity)];
-  if (token === undefined) return connect(address, identity, expectPeer);
-  let first: Peer | undefined;
-  const prove: Interceptor = (next) => (call) =>
-    next({ ...call, metadata: { ...call.metadata, ...(first && proofFor(first, token)) } });
-  return connect(address, { ...identity, interceptors: [prove] }, (peer) => {
+  if (joinToken === undefined) return connect(address, identity, expectPeer);
+  let firstPeer: Peer | undefined;
+  const addTokenProof: Interceptor = (next) => (call) =>
+    next({ ...call, metadata: { ...call.metadata, ...(firstPeer && proofFor(firstPeer, joinToken)) } });
+  return connect(address, { ...identity, interceptors: [addTokenProof] }, (peer) => {
     expectPeer?.(peer);
-    first ??= peer;
-    if (first.certificate?.fingerprint256 !== peer.certificate?.fingerprint256)
+    firstPeer ??= peer;
+    if (firstPeer.certificate?.fingerprint256 !== peer.certificate?.fingerprint256)
       throw new RpcError('UNAVAILABLE', `${address} has another certificate than before`);
   });
 }
@@ -71,7 +71,10 @@ export function connectAsOperator(
  */
 export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOptions): (peer: Peer) => void {
   return ({ certificate = { subjectNames: [] } }) => {
-    if (isValidForNode(certificate, nodeId) || (!isNodeCertificate(certificate) && nameIn(identity.cert) === undefined))
+    if (
+      isValidForNode(certificate, nodeId) ||
+      (!isNodeCertificate(certificate) && nameInCertificate(identity.cert) === undefined)
+    )
       return;
     const message = `The certificate of ${address} is not that of node ${JSON.stringify(nodeId)}: it lacks the subject name URI:${nodeName(nodeId)}`;
     throw new RpcError('UNAUTHENTICATED', message);
@@ -103,10 +106,10 @@ export async function findWorkers(
     const workers = nodes
       .filter((node) => node.state === 'alive' && hasTags(node.tags, tags))
       .sort((a, b) => a.load - b.load);
-    const [first, ...others] = workers;
-    if (first !== undefined) return [first, ...others];
-    const isCut = nodes.some((node) => node.state === 'alive' && '…' in node.tags);
-    const advice = isCut
+    const [firstWorker, ...others] = workers;
+    if (firstWorker !== undefined) return [firstWorker, ...others];
+    const hasTruncatedTags = nodes.some((node) => node.state === 'alive' && '…' in node.tags);
+    const advice = hasTruncatedTags
       ? 'some tags were too large to send, so choose by role'
       : `rpcnet cluster nodes ${address} lists them all`;
     throw new RpcError('NOT_FOUND', `${seenBy} sees no node alive with ${tagsText(tags)}; ${advice}`);
@@ -124,7 +127,7 @@ export function hasTags(tags: Tags, wanted: Tags): boolean {
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readTag(text: string, before: Tags = {}): Tags {
-  const equals = text.indexOf('=');
-  if (equals < 1) throw new RpcError('INVALID_ARGUMENT', `expected key=value, got ${text}`);
-  return { ...before, [text.slice(0, equals)]: text.slice(equals + 1) };
+  const equalsIndex = text.indexOf('=');
+  if (equalsIndex < 1) throw new RpcError('INVALID_ARGUMENT', `expected key=value, got ${text}`);
+  return { ...before, [text.slice(0, equalsIndex)]: text.slice(equalsIndex + 1) };
 }

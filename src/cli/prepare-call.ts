@@ -41,14 +41,14 @@ export function callOptions({ header, timeout }: PreparedCallFlags): CallOptions
  * @throws RpcError `UNIMPLEMENTED`, whose message lists the methods that the server has
  */
 export async function findMethod(client: Client, name: string): Promise<ServedLayout> {
-  const served = await client.unary(layoutMethod, name);
-  if (served !== undefined) return served;
-  const names = (await client.methods()).map((method) => method.name).filter((one) => !one.startsWith('rpcnet.'));
-  const shown =
-    names.length === 0
+  const servedMethod = await client.unary(layoutMethod, name);
+  if (servedMethod !== undefined) return servedMethod;
+  const methodNames = (await client.methods()).map((method) => method.name).filter((one) => !one.startsWith('rpcnet.'));
+  const methodListText =
+    methodNames.length === 0
       ? 'no methods'
-      : `${names.slice(0, MAX_NAMES).join(', ')}${names.length > MAX_NAMES ? ', …' : ''}`;
-  throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${shown}`));
+      : `${methodNames.slice(0, MAX_LISTED_METHODS).join(', ')}${methodNames.length > MAX_LISTED_METHODS ? ', …' : ''}`;
+  throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${methodListText}`));
 }
 
 /** Builds the request from the command-line arguments that follow the method's name. */
@@ -106,4 +106,4 @@ function readDuration(text: string): number {
   return Number(match[1]) * { ms: 1, s: 1_000, m: 60_000 }[match[2] as 'ms' | 's' | 'm'];
 }
 
-const MAX_NAMES = 20;
+const MAX_LISTED_METHODS = 20;

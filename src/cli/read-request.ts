@@ -23,18 +23,21 @@ export interface RequestSources {
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readRequest(args: readonly string[], layout: MethodLayout, sources: RequestSources): unknown {
-  const [first] = args;
+  const [firstArg] = args;
   const { files } = sources;
-  if (args.length === 1 && /^\s*[{["]/u.test(first ?? '')) {
+  if (args.length === 1 && /^\s*[{["]/u.test(firstArg ?? '')) {
     if (files.length > 0)
       throw new RpcError('INVALID_ARGUMENT', '--file cannot add to JSON: write the other fields as name=value');
-    return parseJson(first ?? '');
+    return parseJson(firstArg ?? '');
   }
   if (args.length <= 1 && files.length === 0) {
-    const one = readOneValue(first === undefined ? undefined : argumentValue(undefined, first, sources), layout);
-    if (one !== undefined) return one.value;
+    const singleValue = readOneValue(
+      firstArg === undefined ? undefined : argumentValue(undefined, firstArg, sources),
+      layout,
+    );
+    if (singleValue !== undefined) return singleValue.value;
   }
-  const given = args
+  const argumentFields = args
     .map((arg) =>
       splitField(
         arg,
@@ -42,17 +45,17 @@ export function readRequest(args: readonly string[], layout: MethodLayout, sourc
       ),
     )
     .map(([name, text]) => [name, argumentValue(name, text, sources)] as const);
-  const fromFiles = files
+  const fileFields = files
     .map((file) => splitField(file, 'name=path after --file'))
     .map(([name, path]) => [name, fileValue(path, sources.readFile(path))] as const);
-  return readFields([...given, ...fromFiles], layout);
+  return readFields([...argumentFields, ...fileFields], layout);
 }
 
 function splitField(arg: string, expected: string): [name: string, text: string] {
-  const equals = arg.indexOf('=');
-  if (equals < 1)
+  const equalsIndex = arg.indexOf('=');
+  if (equalsIndex < 1)
     throw new RpcError('INVALID_ARGUMENT', `expected ${expected}, got ${shorten(arg.trim()) || 'nothing'}`);
-  return [arg.slice(0, equals), arg.slice(equals + 1)];
+  return [arg.slice(0, equalsIndex), arg.slice(equalsIndex + 1)];
 }
 
 /**
@@ -64,13 +67,13 @@ function argumentValue(name: string | undefined, text: string, { readFile, isFil
   if (!text.startsWith('@')) return { text, asText: () => text, asBytes: () => Buffer.from(text) };
   const path = text.slice(1);
   const asText = (): string => {
-    const asFile = `for the content of the file, write ${name === undefined ? `- < ${path}` : `--file ${name}=${path}`}`;
+    const fileHint = `for the content of the file, write ${name === undefined ? `- < ${path}` : `--file ${name}=${path}`}`;
     if (isFile(path))
       throw new RpcError(
         'INVALID_ARGUMENT',
-        `${text} could be a text or a file: ${asFile}; for the text itself, give the request as JSON`,
+        `${text} could be a text or a file: ${fileHint}; for the text itself, give the request as JSON`,
       );
-    if (/\.\w{1,4}$/u.test(path)) warn(`${text} is sent as that text; ${asFile}`);
+    if (/\.\w{1,4}$/u.test(path)) warn(`${text} is sent as that text; ${fileHint}`);
     return text;
   };
   return { text, asText, asBytes: () => readFile(path) };

@@ -26,18 +26,18 @@ export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
   const types = layoutTypes(layout);
   const isSchema = layout.request.startsWith('any(');
   const fieldsOf = (type: LayoutType): ReadonlyMap<string, LayoutType> => {
-    const bare = resolveReference(type, types);
-    return new Map(bare?.kind === 'struct' ? bare.fields.map((field) => [field.name, field.type]) : []);
+    const resolvedType = resolveReference(type, types);
+    return new Map(resolvedType?.kind === 'struct' ? resolvedType.fields.map((field) => [field.name, field.type]) : []);
   };
   const fields = fieldsOf(readLayoutType(isSchema ? layout.request.slice('any('.length, -1) : layout.request));
-  const parameters = fields.get('$parameters');
-  const item = fields.get('$item');
-  if (parameters === undefined || item === undefined) return undefined;
-  const text = layoutText(parameters);
+  const parametersType = fields.get('$parameters');
+  const itemType = fields.get('$item');
+  if (parametersType === undefined || itemType === undefined) return undefined;
+  const parametersText = layoutText(parametersType);
   return {
-    parameters: { ...layout, request: isSchema ? `any(${text})` : text },
-    names: [...fieldsOf(parameters).keys()],
-    takesBytes: ['bytes', 'any'].includes(layoutText(item)),
+    parameters: { ...layout, request: isSchema ? `any(${parametersText})` : parametersText },
+    names: [...fieldsOf(parametersType).keys()],
+    takesBytes: ['bytes', 'any'].includes(layoutText(itemType)),
   };
 }
 
@@ -50,14 +50,16 @@ export function splitFiles(
   files: readonly string[],
   { names }: UploadLayout,
 ): { path: string | undefined; others: readonly string[] } {
-  const others = files.filter((file) => !file.includes('=') || names.includes(file.split(/[.=]/u)[0] as string));
-  const [stream, ...more] = files.filter((file) => !others.includes(file));
+  const parameterFiles = files.filter(
+    (file) => !file.includes('=') || names.includes(file.split(/[.=]/u)[0] as string),
+  );
+  const [streamFile, ...more] = files.filter((file) => !parameterFiles.includes(file));
   if (more.length > 0)
     throw new RpcError(
       'INVALID_ARGUMENT',
-      `expected one --file for the stream, got ${[stream, ...more].join(' and ')}, which name no parameter`,
+      `expected one --file for the stream, got ${[streamFile, ...more].join(' and ')}, which name no parameter`,
     );
-  return { path: stream?.slice(stream.indexOf('=') + 1), others };
+  return { path: streamFile?.slice(streamFile.indexOf('=') + 1), others: parameterFiles };
 }
 
 /**

@@ -9,8 +9,8 @@ process.exitCode = await runGenerate(process.argv.slice(2), {
   printError: console.error,
   untilInterrupted: () => {
     // Handling the signals lets `--watch` finish writing its files before the process exits.
-    const interrupted = new AbortController();
-    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => interrupted.abort());
-    return interrupted.signal;
+    const interruptController = new AbortController();
+    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => interruptController.abort());
+    return interruptController.signal;
   },
 });

@@ -22,15 +22,15 @@ export async function runCommand(
   { print, printError }: CommandOutput,
 ): Promise<number> {
   const output: CommandOutput = { print, printError: (line) => printError(withoutKeys(line, args)) };
-  const usageError = (text: string): void =>
-    output.printError(`${withoutValue(text).trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
+  const printUsageError = (text: string): void =>
+    output.printError(`${withoutFlagValue(text).trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
   command.version(VERSION, '-V, --version', 'print the version');
   for (const each of withSubcommands(command)) {
     each
       .helpOption('-h, --help', 'print this help')
       .configureHelp({ subcommandTerm: (subcommand) => subcommand.name() })
       .exitOverride()
-      .configureOutput({ writeOut: (text) => output.print(text.trimEnd()), outputError: usageError });
+      .configureOutput({ writeOut: (text) => output.print(text.trimEnd()), outputError: printUsageError });
   }
   try {
     if (args.length === 0 && command.commands.length > 0) command.help();
@@ -63,7 +63,7 @@ export function printFailure(error: RpcError, isJson: boolean, { printError }: C
  * Removes the value from Commander's error about an unknown option. Commander would otherwise print
  * all of an argument such as `--api-key=SECRET`.
  */
-function withoutValue(usageError: string): string {
+function withoutFlagValue(usageError: string): string {
   return usageError.replace(/^(error: unknown option '--[^=']+)=.*'/su, "$1'");
 }
 

@@ -6,10 +6,10 @@ import { printable } from '../codegen/diagnostic.ts';
  * written as escapes, which does not change the parsed value.
  */
 export function jsonText(value: unknown, layout: 'line' | 'indented' = 'line'): string {
-  const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  const escapeCharacter = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
   return JSON.stringify(value, undefined, layout === 'line' ? undefined : 2).replace(
     TERMINAL_CONTROL_CHARACTERS,
-    escaped,
+    escapeCharacter,
   );
 }
 
@@ -41,23 +41,23 @@ export function tableLines(
   rows: readonly (readonly Cell[])[],
   paint: (text: string, style: CellStyle) => string = (text) => text,
 ): string[] {
-  const texts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
-  const [head = []] = texts;
-  const widths = head.map((_, column) =>
-    texts.reduce((most, row) => Math.max(most, Math.min(MAX_WIDTH, row[column]?.length ?? 0)), 0),
+  const cellTexts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
+  const [head = []] = cellTexts;
+  const columnWidths = head.map((_, column) =>
+    cellTexts.reduce((most, row) => Math.max(most, Math.min(MAX_COLUMN_WIDTH, row[column]?.length ?? 0)), 0),
   );
   const isNumeric = head.map((_, column) =>
-    texts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
+    cellTexts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
   );
-  return texts.map((row, index) =>
+  return cellTexts.map((row, index) =>
     row
       .map((text, column) => {
         const cell = rows[index]?.[column];
-        const width = column === row.length - 1 && !isNumeric[column] ? 0 : (widths[column] as number);
-        const space = ' '.repeat(Math.max(0, width - text.length));
+        const width = column === row.length - 1 && !isNumeric[column] ? 0 : (columnWidths[column] as number);
+        const padding = ' '.repeat(Math.max(0, width - text.length));
         const style = index === 0 ? 'quiet' : typeof cell === 'object' ? cell.style : undefined;
-        const painted = style === undefined ? text : paint(text, style);
-        return isNumeric[column] ? space + painted : painted + space;
+        const styledText = style === undefined ? text : paint(text, style);
+        return isNumeric[column] ? padding + styledText : styledText + padding;
       })
       .join('   ')
       .trimEnd(),
@@ -68,11 +68,11 @@ export function tableLines(
  * The maximum width of a column. A longer cell shifts the rest of its own row, and does not widen
  * the other rows.
  */
-const MAX_WIDTH = 256;
+const MAX_COLUMN_WIDTH = 256;
 
 /** Colors text for standard output, if that is a terminal. */
 export function paintForOutput(text: string, style: CellStyle): string {
-  return wantsColor(process.stdout, process.env) ? styleText(COLORS[style], text) : text;
+  return wantsColor(process.stdout, process.env) ? styleText(STYLE_COLORS[style], text) : text;
 }
 
 /**
@@ -86,4 +86,4 @@ export function wantsColor(
   return stream.isTTY === true && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb';
 }
 
-const COLORS = { good: 'green', bad: 'red', warning: 'yellow', quiet: 'dim' } as const;
+const STYLE_COLORS = { good: 'green', bad: 'red', warning: 'yellow', quiet: 'dim' } as const;

@@ -3,7 +3,7 @@ import type { ScheduledTask } from '../base/interfaces/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { callListener } from './events/event-hub.ts';
 import type { LoadBalancer, LoadReport } from './pool/routing/node-source.ts';
-import { MAX_FOLLOWED } from './swim/load-follower.ts';
+import { MAX_FOLLOWED_NODES } from './swim/load-follower.ts';
 
 /**
  * Passes the load reports of other nodes on to listeners, and keeps the reports fresh that load
@@ -11,14 +11,14 @@ import { MAX_FOLLOWED } from './swim/load-follower.ts';
  */
 export class LoadFollowing {
   readonly #runtime: Runtime;
-  readonly #follow: (nodeIds: readonly string[]) => void;
+  readonly #followNodes: (nodeIds: readonly string[]) => void;
   readonly #listeners = new Set<(report: LoadReport) => void>();
   readonly #balancers = new Set<LoadBalancer>();
   /**
    * A random fraction that selects which nodes to follow when the balancers want more than the
    * limit. It differs between processes, so that they do not all follow the same nodes.
    */
-  readonly #offset: number;
+  readonly #selectionOffset: number;
   #isFollowing = false;
   #isClosed = false;
   #timer: ScheduledTask | undefined;
@@ -26,8 +26,8 @@ export class LoadFollowing {
   /** `follow` is called with the complete list of nodes whose load should be kept fresh. */
   constructor(runtime: Runtime, follow: (nodeIds: readonly string[]) => void) {
     this.#runtime = runtime;
-    this.#follow = follow;
-    this.#offset = runtime.random.next();
+    this.#followNodes = follow;
+    this.#selectionOffset = runtime.random.next();
   }
 
   /** True while the node has a `WorkerRegistry`, because every registry listens for loads. */
@@ -50,7 +50,7 @@ export class LoadFollowing {
     if (typeof balancer?.wantedLoads !== 'function')
       throw invalidArgument('balancer', 'an object with a function wantedLoads(now) that returns node ids', balancer);
     this.#balancers.add(balancer);
-    this.#schedule();
+    this.#scheduleNextPoll();
     return () => {
       this.#balancers.delete(balancer);
     };
@@ -68,29 +68,29 @@ export class LoadFollowing {
     this.#listeners.clear();
   }
 
-  #schedule(): void {
+  #scheduleNextPoll(): void {
     if (this.#isClosed) return;
     this.#timer ??= this.#runtime.clock.schedule(POLL_INTERVAL_MS, () => this.#askBalancers(), { unref: true });
   }
 
   #askBalancers(): void {
     const { clock, logger } = this.#runtime;
-    const wanted = new Set<string>();
+    const wantedNodeIds = new Set<string>();
     for (const balancer of this.#balancers)
       callListener(logger, 'load', () => {
-        for (const nodeId of balancer.wantedLoads(clock.now())) wanted.add(nodeId);
+        for (const nodeId of balancer.wantedLoads(clock.now())) wantedNodeIds.add(nodeId);
       });
     // When no load is wanted any more, pass the empty list on once, to stop following the nodes.
-    if (wanted.size > 0 || this.#isFollowing) this.#follow(this.#limit([...wanted]));
-    this.#isFollowing = wanted.size > 0;
+    if (wantedNodeIds.size > 0 || this.#isFollowing) this.#followNodes(this.#limitNodeIds([...wantedNodeIds]));
+    this.#isFollowing = wantedNodeIds.size > 0;
     this.#timer = undefined;
-    if (this.#balancers.size > 0 || this.#isFollowing) this.#schedule();
+    if (this.#balancers.size > 0 || this.#isFollowing) this.#scheduleNextPoll();
   }
 
-  #limit(nodeIds: readonly string[]): readonly string[] {
-    if (nodeIds.length <= MAX_FOLLOWED) return nodeIds;
-    const first = Math.floor(this.#offset * nodeIds.length);
-    return [...nodeIds.slice(first), ...nodeIds.slice(0, first)].slice(0, MAX_FOLLOWED);
+  #limitNodeIds(nodeIds: readonly string[]): readonly string[] {
+    if (nodeIds.length <= MAX_FOLLOWED_NODES) return nodeIds;
+    const startIndex = Math.floor(this.#selectionOffset * nodeIds.length);
+    return [...nodeIds.slice(startIndex), ...nodeIds.slice(0, startIndex)].slice(0, MAX_FOLLOWED_NODES);
   }
 }
 

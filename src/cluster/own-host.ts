@@ -22,21 +22,21 @@ export async function findOwnHost(
 ): Promise<string | undefined> {
   const { clock, random } = runtime;
   const resolver = new SeedResolver({ clock, random, names: network.names });
-  const found = await Promise.all(seeds.map((seed) => resolver.find(seed)));
-  const targets = found
+  const resolvedSeeds = await Promise.all(seeds.map((seed) => resolver.find(seed)));
+  const targets = resolvedSeeds
     .flatMap(({ tiers }) => tiers.flat())
     .map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
-  const reachable = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ROUTE_LOOKUPS);
-  const own = (await Promise.all(reachable.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
+  const reachableTargets = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ROUTE_LOOKUPS);
+  const ownIps = (await Promise.all(reachableTargets.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
     (ip) => ip !== undefined,
   );
-  const isLocalCluster = !reachable.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
+  const isLocalCluster = !reachableTargets.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
   return (
-    own.find((ip) => !LOOPBACK.test(ip)) ??
-    (isLocalCluster ? own[0] : undefined) ??
+    ownIps.find((ip) => !LOOPBACK_PATTERN.test(ip)) ??
+    (isLocalCluster ? ownIps[0] : undefined) ??
     (await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET)) ??
     (isIpv4 ? undefined : await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET_IPV6)) ??
-    own[0]
+    ownIps[0]
   );
 }
 
@@ -46,11 +46,14 @@ export async function findOwnHost(
  */
 export async function findListenAddress(listen: string, network: DatagramNetwork): Promise<string> {
   const { host, port } = (typeof listen === 'string' && parseAddress(listen)) || {};
-  if (host === undefined || port === undefined || !isName(host)) return listen;
+  if (host === undefined || port === undefined || !isDnsName(host)) return listen;
   // Ignore a failed lookup here, because the attempt to listen will report it.
   const ips = (await network.names?.addresses(host).catch(() => undefined)) ?? [];
-  const isOwn = ips.some((ip) => isOwnNameOnLoopback(host, ip, network)) && ips.every((ip) => LOOPBACK.test(ip));
-  return isOwn && (await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET)) ? formatAddress('0.0.0.0', port) : listen;
+  const isOwnLoopbackName =
+    ips.some((ip) => isOwnNameOnLoopback(host, ip, network)) && ips.every((ip) => LOOPBACK_PATTERN.test(ip));
+  return isOwnLoopbackName && (await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET))
+    ? formatAddress('0.0.0.0', port)
+    : listen;
 }
 
 /**
@@ -59,11 +62,15 @@ export async function findListenAddress(listen: string, network: DatagramNetwork
  * name.
  */
 function isOwnNameOnLoopback(host: string, ip: string, { hostName = '' }: DatagramNetwork): boolean {
-  const label = (name: string): string | undefined => name.toLowerCase().split('.')[0];
-  return isName(host) && LOOPBACK.test(ip) && (ip === '127.0.1.1' || label(host) === label(hostName));
+  const firstDnsLabel = (name: string): string | undefined => name.toLowerCase().split('.')[0];
+  return (
+    isDnsName(host) &&
+    LOOPBACK_PATTERN.test(ip) &&
+    (ip === '127.0.1.1' || firstDnsLabel(host) === firstDnsLabel(hostName))
+  );
 }
 
-function isName(host: string): boolean {
+function isDnsName(host: string): boolean {
   return !/^[\d.]+$|:|localhost/iu.test(host);
 }
 
@@ -77,17 +84,17 @@ export async function findOwnAddress(
   options: Omit<OwnHostOptions, 'isIpv4'>,
 ): Promise<string> {
   const isIpv4 = host === '0.0.0.0';
-  const own = await findOwnHost(seeds, { ...options, isIpv4 });
-  if (own !== undefined) return formatAddress(own, port);
-  const ipv6 = isIpv4 ? await findOwnHost(seeds, { ...options, isIpv4: false }) : undefined;
+  const ownHost = await findOwnHost(seeds, { ...options, isIpv4 });
+  if (ownHost !== undefined) return formatAddress(ownHost, port);
+  const ownIpv6Host = isIpv4 ? await findOwnHost(seeds, { ...options, isIpv4: false }) : undefined;
   const problem =
-    ipv6 === undefined
+    ownIpv6Host === undefined
       ? 'but this machine has no route to a seed or to other networks, so it cannot tell which address to advertise: listen on one of its addresses, or set advertiseAddress'
-      : `which takes only IPv4, but other nodes reach this machine only over IPv6, at ${ipv6}: listen on [::]:${port}, which takes both`;
+      : `which takes only IPv4, but other nodes reach this machine only over IPv6, at ${ownIpv6Host}: listen on [::]:${port}, which takes both`;
   throw new RpcError('INVALID_ARGUMENT', `This node listens on ${formatAddress(host, port)}, ${problem}`);
 }
 
-const LOOPBACK = /^(?:127\.|::1$)/u;
+const LOOPBACK_PATTERN = /^(?:127\.|::1$)/u;
 const MAX_ROUTE_LOOKUPS = 16;
 /**
  * An address for finding the default route. It is reserved for documentation (RFC 5737), so no

@@ -11,10 +11,10 @@ export type LoadedServer = Pick<HostServer, 'inFlight' | 'inFlightByMethod' | 's
  */
 export function serviceLoadsOf({ services, inFlightByMethod }: LoadedServer): ServiceLoads | undefined {
   if (services.length <= 1) return undefined;
-  const loads = new Map<string, number>();
+  const loadsByService = new Map<string, number>();
   for (const [method, { inFlight }] of inFlightByMethod)
-    if (inFlight > 0) loads.set(serviceOf(method), (loads.get(serviceOf(method)) ?? 0) + inFlight);
-  return [...loads]
+    if (inFlight > 0) loadsByService.set(serviceOf(method), (loadsByService.get(serviceOf(method)) ?? 0) + inFlight);
+  return [...loadsByService]
     .map(([service, load]) => ({ hash: serviceHash(service), load }))
     .sort((one, other) => other.load - one.load)
     .slice(0, MAX_SERVICE_LOADS);

@@ -23,7 +23,7 @@ export class ReadOnlyMode {
    * another node. Only `alone` logs a warning, because every normal start passes through `joining`.
    */
   #startupPhase: 'joining' | 'alone' | 'over' = 'over';
-  #reason: string | undefined;
+  #readOnlyReason: string | undefined;
   #isLogged = false;
   #isFrozen = false;
 
@@ -57,9 +57,9 @@ export class ReadOnlyMode {
     if (!isEnabled || this.#isFrozen) return;
     if (this.#startupPhase !== 'over' && (!joiner.expectsOthers || swim.nodes().length > 1))
       this.#startupPhase = 'over';
-    if (this.#startupPhase !== 'over') this.#set(NO_SEED_REASON);
+    if (this.#startupPhase !== 'over') this.#setReason(NO_SEED_REASON);
     else
-      this.#set(
+      this.#setReason(
         swim.partition.isPartitioned && !swim.partition.hasQuorum(server.runtime.clock.now())
           ? NO_QUORUM_REASON
           : undefined,
@@ -73,17 +73,17 @@ export class ReadOnlyMode {
 
   /** Lets the server accept all methods again. */
   close(): void {
-    this.#set(undefined);
+    this.#setReason(undefined);
   }
 
-  #set(reason: string | undefined): void {
+  #setReason(reason: string | undefined): void {
     const { server } = this.#options;
-    if (reason !== this.#reason) server.setReadOnly(reason);
-    this.#reason = reason;
-    const isLogged = reason !== undefined && this.#startupPhase !== 'joining';
-    if (isLogged === this.#isLogged) return;
-    this.#isLogged = isLogged;
-    if (isLogged) server.runtime.logger.warn('read-only: only methods marked safe are served', { reason });
+    if (reason !== this.#readOnlyReason) server.setReadOnly(reason);
+    this.#readOnlyReason = reason;
+    const shouldLog = reason !== undefined && this.#startupPhase !== 'joining';
+    if (shouldLog === this.#isLogged) return;
+    this.#isLogged = shouldLog;
+    if (shouldLog) server.runtime.logger.warn('read-only: only methods marked safe are served', { reason });
     else server.runtime.logger.info('no longer read-only: all methods are served again');
   }
 }

@@ -25,7 +25,7 @@ interface ReadinessOptions {
 /** Implements `ClusterMembership.ready`, which waits until enough nodes are alive. */
 export class Readiness {
   readonly #options: ReadinessOptions;
-  readonly #waiting = new Set<Deferred<void>>();
+  readonly #pendingWaits = new Set<Deferred<void>>();
 
   constructor(options: ReadinessOptions) {
     this.#options = options;
@@ -43,33 +43,33 @@ export class Readiness {
     expectInteger('timeoutMs', timeoutMs, 1);
     const { clock, hub, countAlive } = this.#options;
     if (countAlive() >= minNodes) return;
-    const ready = new Deferred<void>();
-    const check = (): void => {
-      if (countAlive() >= minNodes) ready.resolve();
+    const whenReady = new Deferred<void>();
+    const checkReadiness = (): void => {
+      if (countAlive() >= minNodes) whenReady.resolve();
     };
-    const unsubscribe = hub.subscribe(check, { coalesceMs: 0 });
-    this.#waiting.add(ready);
+    const unsubscribe = hub.subscribe(checkReadiness, { coalesceMs: 0 });
+    this.#pendingWaits.add(whenReady);
     try {
-      if ((await waitFor(ready.promise, { clock, ms: timeoutMs })) === 'timeout')
+      if ((await waitFor(whenReady.promise, { clock, ms: timeoutMs })) === 'timeout')
         throw this.#timeoutError(minNodes, timeoutMs);
     } finally {
-      this.#waiting.delete(ready);
+      this.#pendingWaits.delete(whenReady);
       unsubscribe();
     }
   }
 
   /** Fails all waiting callers. */
   close(error: RpcError): void {
-    for (const ready of this.#waiting) ready.reject(error);
+    for (const pendingWait of this.#pendingWaits) pendingWait.reject(error);
   }
 
   #timeoutError(minNodes: number, timeoutMs: number): RpcError {
-    const alive = this.#options.countAlive();
-    const failures = this.#options.seedFailures();
-    const seeds = failures.length === 0 ? 'no seed has failed' : failures.join('; ');
+    const aliveCount = this.#options.countAlive();
+    const seedFailures = this.#options.seedFailures();
+    const seedSummary = seedFailures.length === 0 ? 'no seed has failed' : seedFailures.join('; ');
     return new RpcError(
       'DEADLINE_EXCEEDED',
-      `Only ${alive} of ${minNodes} nodes ${alive === 1 ? 'is' : 'are'} alive after ${timeoutMs} ms, including this one (${seeds}). Check that the other nodes run and use the same seeds`,
+      `Only ${aliveCount} of ${minNodes} nodes ${aliveCount === 1 ? 'is' : 'are'} alive after ${timeoutMs} ms, including this one (${seedSummary}). Check that the other nodes run and use the same seeds`,
     );
   }
 }

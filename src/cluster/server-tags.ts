@@ -20,6 +20,9 @@ export function serverTags({ settings: { maxServerCalls }, capacities, health }:
  * stay as they are, including values that the program has set.
  */
 export function withChanges(tags: Tags, before: Tags, after: Tags): Tags {
-  const kept = Object.entries(tags).filter(([key]) => before[key] === after[key]);
-  return Object.fromEntries([...kept, ...Object.entries(after).filter(([key, value]) => before[key] !== value)]);
+  const unchangedTags = Object.entries(tags).filter(([key]) => before[key] === after[key]);
+  return Object.fromEntries([
+    ...unchangedTags,
+    ...Object.entries(after).filter(([key, value]) => before[key] !== value),
+  ]);
 }

@@ -41,7 +41,7 @@ export class DefinitionFile {
       const range = rangeOf(this, { start: excessOffset, end: excessOffset + 1 });
       diagnostics.report(
         range,
-        `more than ${MAX_BRACKETS} brackets are open here`,
+        `more than ${MAX_BRACKET_DEPTH} brackets are open here`,
         'declare parts of the type by name',
       );
       return;
@@ -51,8 +51,12 @@ export class DefinitionFile {
     this.isValid = errors.length === 0;
     this.comments = comments;
     for (const { message, labels, helpMessage } of errors) {
-      const text = message.slice(0, 1).toLowerCase() + message.slice(1).replace(/\.$/u, '');
-      diagnostics.report(rangeOf(this, labels[0] ?? { start: 0, end: 1 }), text, helpMessage ?? 'fix the syntax error');
+      const messageText = message.slice(0, 1).toLowerCase() + message.slice(1).replace(/\.$/u, '');
+      diagnostics.report(
+        rangeOf(this, labels[0] ?? { start: 0, end: 1 }),
+        messageText,
+        helpMessage ?? 'fix the syntax error',
+      );
     }
     this.statements = program.body as readonly Statement[];
     for (const statement of this.statements) this.scope.add(statement);
@@ -75,23 +79,23 @@ export class DefinitionFile {
 }
 
 /**
- * Returns the offset at which more than `MAX_BRACKETS` brackets are open at once, or `undefined` if
- * that never happens. Such a file must not be parsed, because the native parser would overflow its
- * stack and crash the process.
+ * Returns the offset at which more than `MAX_BRACKET_DEPTH` brackets are open at once, or
+ * `undefined` if that never happens. Such a file must not be parsed, because the native parser
+ * would overflow its stack and crash the process.
  */
 function findExcessiveNesting(text: string): number | undefined {
-  let open = 0;
+  let openBrackets = 0;
   for (const { 0: token, index } of text.matchAll(
     /\/\*[\s\S]*?\*\/|\/\/.*|'[^'\n]*'|"[^"\n]*"|=>|\s[<>]=?\s|[([{<)\]}>]/gu,
   )) {
     if (token.length > 1) continue;
-    open = '([{<'.includes(token) ? open + 1 : Math.max(0, open - 1);
-    if (open > MAX_BRACKETS) return index;
+    openBrackets = '([{<'.includes(token) ? openBrackets + 1 : Math.max(0, openBrackets - 1);
+    if (openBrackets > MAX_BRACKET_DEPTH) return index;
   }
   return undefined;
 }
 
-const MAX_BRACKETS = 1_000;
+const MAX_BRACKET_DEPTH = 1_000;
 
 /**
  * The symbol table of a file, or of a namespace in a file. As in TypeScript, one name can be a
@@ -122,7 +126,7 @@ export class Scope {
   readonly exportedModules: string[] = [];
   readonly #diagnostics: Diagnostics;
   /** The names of this namespace and the enclosing ones, concatenated; empty for a file. */
-  readonly #prefix: string;
+  readonly #namePrefix: string;
 
   constructor(
     file: DefinitionFile,
@@ -132,7 +136,7 @@ export class Scope {
     this.file = file;
     this.#diagnostics = diagnostics;
     this.parent = namespace?.parent;
-    this.#prefix = namespace === undefined ? '' : `${namespace.parent.#prefix}${namespace.name}`;
+    this.#namePrefix = namespace === undefined ? '' : `${namespace.parent.#namePrefix}${namespace.name}`;
   }
 
   /**
@@ -157,11 +161,11 @@ export class Scope {
         if (statement.id.type === 'Literal') return this.#addModule(statement.id.value, statement.body?.body ?? []);
         return this.#addNamespace(namePath(statement.id) ?? [], statement.body?.body ?? []);
       case 'VariableDeclaration':
-        return statement.kind === 'const' ? this.#addConstants(statement) : this.#addOther(statement);
+        return statement.kind === 'const' ? this.#addConstants(statement) : this.#addOtherStatement(statement);
       case 'EmptyStatement':
         return;
       default:
-        return this.#addOther(statement);
+        return this.#addOtherStatement(statement);
     }
   }
 
@@ -170,13 +174,13 @@ export class Scope {
       const isType =
         statement.importKind === 'type' || (specifier.type === 'ImportSpecifier' && specifier.importKind === 'type');
       if (!isType && this.file.isInput)
-        this.#report(specifier, 'a definition can only import types', "write 'import type { … }'");
-      const whole = specifier.type === 'ImportDefaultSpecifier' ? 'default' : undefined;
-      const name = specifier.type === 'ImportSpecifier' ? nameOf(specifier.imported) : whole;
+        this.#reportError(specifier, 'a definition can only import types', "write 'import type { … }'");
+      const defaultImportName = specifier.type === 'ImportDefaultSpecifier' ? 'default' : undefined;
+      const name = specifier.type === 'ImportSpecifier' ? nameOf(specifier.imported) : defaultImportName;
       this.imports.set(specifier.local.name, { name, specifier: statement.source.value });
     }
     if (statement.specifiers.length === 0 && this.file.isInput) {
-      this.#report(
+      this.#reportError(
         statement,
         'a definition can only import types',
         'remove this import: definitions are never executed',
@@ -195,7 +199,7 @@ export class Scope {
     else this.reexports.set(nameOf(exported), { name: undefined, specifier: source.value });
   }
 
-  #addDefault(node: ExportDefaultDeclaration): void {
+  #addDefaultExport(node: ExportDefaultDeclaration): void {
     const { declaration } = node;
     const [name] = declaration.type === 'Identifier' ? [declaration.name] : declaredNames(declaration as Statement);
     if (name === undefined) this.others.set('default', { scope: this, node });
@@ -205,10 +209,10 @@ export class Scope {
 
   #declare(node: Declaration['node'], statementStart: number): void {
     const { name } = node.id;
-    const earlier = this.declarations.get(name);
-    if (earlier === undefined) {
+    const earlierDeclaration = this.declarations.get(name);
+    if (earlierDeclaration === undefined) {
       this.declarations.set(name, {
-        name: `${this.#prefix}${name}`,
+        name: `${this.#namePrefix}${name}`,
         file: this.file,
         scope: this,
         node,
@@ -216,12 +220,12 @@ export class Scope {
       });
     } else if (
       !this.file.isInput &&
-      earlier.node.type === 'TSInterfaceDeclaration' &&
+      earlierDeclaration.node.type === 'TSInterfaceDeclaration' &&
       node.type === 'TSInterfaceDeclaration'
     ) {
-      this.declarations.set(name, { ...earlier, node: mergeInterfaces(earlier.node, node) });
+      this.declarations.set(name, { ...earlierDeclaration, node: mergeInterfaces(earlierDeclaration.node, node) });
     } else {
-      this.#report(node.id, `duplicate declaration of '${name}'`, 'merge the declarations, or rename one of them');
+      this.#reportError(node.id, `duplicate declaration of '${name}'`, 'merge the declarations, or rename one of them');
     }
   }
 
@@ -248,10 +252,10 @@ export class Scope {
     }
   }
 
-  #addOther(statement: Statement): void {
+  #addOtherStatement(statement: Statement): void {
     const isClass = statement.type === 'ClassDeclaration';
     for (const name of declaredNames(statement)) this.others.set(name, { scope: this, node: statement });
-    if (statement.type === 'ExportDefaultDeclaration') this.#addDefault(statement);
+    if (statement.type === 'ExportDefaultDeclaration') this.#addDefaultExport(statement);
     if (statement.type === 'TSExportAssignment' && statement.expression.type === 'Identifier')
       this.reexports.set('=', { name: statement.expression.name, specifier: undefined });
     if (
@@ -260,16 +264,16 @@ export class Scope {
     )
       this.imports.set(statement.id.name, { name: undefined, specifier: statement.moduleReference.expression.value });
     if (!this.file.isInput) return;
-    if (isClass) this.#report(statement, 'classes are not supported', CLASS_HINT);
+    if (isClass) this.#reportError(statement, 'classes are not supported', CLASS_HINT);
     else
-      this.#report(
+      this.#reportError(
         statement,
         'a definition can only contain types, constants and type imports',
         'move this to another file',
       );
   }
 
-  #report(node: Spanned, message: string, hint: string): void {
+  #reportError(node: Spanned, message: string, hint: string): void {
     this.#diagnostics.report(rangeOf(this.file, node), message, hint);
   }
 }
@@ -312,8 +316,11 @@ export interface ImportedName {
 
 /** Whether a scope exports a name without renaming it, so that other modules can import it. */
 export function isExported({ exported, reexports }: Scope, name: string): boolean {
-  const clause = reexports.get(name);
-  return exported.has(name) || (clause !== undefined && clause.specifier === undefined && clause.name === name);
+  const reexportClause = reexports.get(name);
+  return (
+    exported.has(name) ||
+    (reexportClause !== undefined && reexportClause.specifier === undefined && reexportClause.name === name)
+  );
 }
 
 /** Anything that has a start and an end offset in a source file, such as a syntax node. */
@@ -334,10 +341,10 @@ export function rangeOf(file: DefinitionFile, { start, end }: Spanned): SourceRa
 export function namePath(node: { readonly type: string }): readonly string[] | undefined {
   const { type, name, left, right, object, property, computed } = node as NameSyntax;
   if (type === 'Identifier') return [name];
-  const [outer, last] =
+  const [qualifier, lastSegment] =
     type === 'TSQualifiedName' ? [left, right] : type === 'MemberExpression' && !computed ? [object, property] : [];
-  const path = outer && namePath(outer);
-  return path && last && [...path, last.name];
+  const path = qualifier && namePath(qualifier);
+  return path && lastSegment && [...path, lastSegment.name];
 }
 
 type NameSyntax = { readonly type: string; readonly name: string; readonly computed?: boolean } & {
@@ -350,10 +357,10 @@ type NameSyntax = { readonly type: string; readonly name: string; readonly compu
  */
 function mergeInterfaces(first: TSInterfaceDeclaration, second: TSInterfaceDeclaration): TSInterfaceDeclaration {
   const keyOf = (member: TSSignature): unknown =>
-    'key' in member && !member.computed ? nameOf(member.key as Named) : member;
-  const keys = new Set(first.body.body.map(keyOf));
-  const body = [...first.body.body, ...second.body.body.filter((member) => !keys.has(keyOf(member)))];
-  return { ...first, extends: [...first.extends, ...second.extends], body: { ...first.body, body } };
+    'key' in member && !member.computed ? nameOf(member.key as NamedNode) : member;
+  const existingKeys = new Set(first.body.body.map(keyOf));
+  const mergedMembers = [...first.body.body, ...second.body.body.filter((member) => !existingKeys.has(keyOf(member)))];
+  return { ...first, extends: [...first.extends, ...second.extends], body: { ...first.body, body: mergedMembers } };
 }
 
 function declaredNames(statement: Statement): readonly string[] {
@@ -371,8 +378,8 @@ function boundNames(node: Node | null): readonly string[] {
   return (node && namePath(node)?.slice(0, 1)) ?? [];
 }
 
-type Named = { readonly name?: string; readonly value?: unknown };
+type NamedNode = { readonly name?: string; readonly value?: unknown };
 
-function nameOf(node: Named): string {
+function nameOf(node: NamedNode): string {
   return node.name ?? String(node.value);
 }

@@ -23,8 +23,12 @@ export interface DocTag extends Spanned {
  * between. If there is no such comment, the result is empty.
  */
 export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
-  const doc = commentsBefore(file, offset).find((comment) => isDoc(comment) && !isTrailing(file, comment));
-  return doc === undefined ? { lines: [], tags: [] } : { lines: linesOf(doc.value.slice(1)), tags: tagsOf(file, doc) };
+  const docComment = commentsBefore(file, offset).find(
+    (comment) => isDocComment(comment) && !isTrailingComment(file, comment),
+  );
+  return docComment === undefined
+    ? { lines: [], tags: [] }
+    : { lines: linesOf(docComment.value.slice(1)), tags: tagsOf(file, docComment) };
 }
 
 /**
@@ -33,37 +37,37 @@ export function docCommentBefore(file: DefinitionFile, offset: number): DocComme
  * doc comment follows.
  */
 export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
-  const used = new Set(
+  const usedTagOffsets = new Set(
     [statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)),
   );
-  const first = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
+  const firstCommentStart = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
   return file.comments
-    .slice(countUpTo(file.comments, first), countUpTo(file.comments, node.end))
-    .filter((comment) => isDoc(comment) || beginsWithTag(comment))
+    .slice(countUpTo(file.comments, firstCommentStart), countUpTo(file.comments, node.end))
+    .filter((comment) => isDocComment(comment) || beginsWithTag(comment))
     .flatMap((comment) => tagsOf(file, comment))
-    .filter(({ start }) => !used.has(start));
+    .filter(({ start }) => !usedTagOffsets.has(start));
 }
 
 function memberStarts(root: object): readonly number[] {
-  const starts: number[] = [];
+  const startOffsets: number[] = [];
   const nodes = [root];
   for (const node of nodes) {
     const { type, start } = node as { readonly type?: string; readonly start: number };
-    if (type === 'TSPropertySignature' || type === 'TSMethodSignature') starts.push(start);
+    if (type === 'TSPropertySignature' || type === 'TSMethodSignature') startOffsets.push(start);
     for (const part of Object.values(node)) if (typeof part === 'object' && part !== null) nodes.push(part);
   }
-  return starts;
+  return startOffsets;
 }
 
 /** Returns the run of consecutive comments that directly precedes `offset`, the nearest first. */
 function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: number): readonly Comment[] {
-  const run: Comment[] = [];
+  const adjacentComments: Comment[] = [];
   for (let index = countUpTo(comments, offset) - 1; index >= 0; index--) {
     const comment = comments[index] as Comment;
-    if (text.slice(comment.end, run.at(-1)?.start ?? offset).trim() !== '') break;
-    run.push(comment);
+    if (text.slice(comment.end, adjacentComments.at(-1)?.start ?? offset).trim() !== '') break;
+    adjacentComments.push(comment);
   }
-  return run;
+  return adjacentComments;
 }
 
 /**
@@ -71,25 +75,29 @@ function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: 
  * declaration file can have tens of thousands of comments.
  */
 function countUpTo(comments: readonly Comment[], offset: number): number {
-  let [low, high] = [0, comments.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((comments[middle] as Comment).end <= offset) low = middle + 1;
-    else high = middle;
+  let [lowIndex, highIndex] = [0, comments.length];
+  while (lowIndex < highIndex) {
+    const middleIndex = (lowIndex + highIndex) >>> 1;
+    if ((comments[middleIndex] as Comment).end <= offset) lowIndex = middleIndex + 1;
+    else highIndex = middleIndex;
   }
-  return low;
+  return lowIndex;
 }
 
 /**
  * Whether a comment follows a property or method at the end of a line. Such a comment describes
  * that member, and must not be attached to the member on the next line.
  */
-function isTrailing({ source: { text } }: DefinitionFile, { start, end }: Comment): boolean {
-  const line = text.slice(text.lastIndexOf('\n', start) + 1, start).trim();
-  return line !== '' && !/(\{|\*\/)$/u.test(line) && /^[ \t]*[\r\n]/u.test(text.slice(end, end + 200));
+function isTrailingComment({ source: { text } }: DefinitionFile, { start, end }: Comment): boolean {
+  const textBeforeComment = text.slice(text.lastIndexOf('\n', start) + 1, start).trim();
+  return (
+    textBeforeComment !== '' &&
+    !/(\{|\*\/)$/u.test(textBeforeComment) &&
+    /^[ \t]*[\r\n]/u.test(text.slice(end, end + 200))
+  );
 }
 
-function isDoc({ type, value }: Comment): boolean {
+function isDocComment({ type, value }: Comment): boolean {
   return type === 'Block' && value.startsWith('*');
 }
 
@@ -112,20 +120,20 @@ function linesOf(value: string): string[] {
 
 function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
   const isInLineComment = comment.type === 'Line';
-  return [...source.text.slice(comment.start, isInLineComment ? comment.end : comment.end - 2).matchAll(TAG)].map(
-    (match) => {
-      const start = comment.start + match.index;
-      const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
-      return {
-        name,
-        text: (pattern ?? text).trim(),
-        commentStart: comment.start,
-        isInLineComment,
-        start,
-        end: start + match[0].trimEnd().length,
-      };
-    },
-  );
+  return [
+    ...source.text.slice(comment.start, isInLineComment ? comment.end : comment.end - 2).matchAll(DOC_TAG_PATTERN),
+  ].map((match) => {
+    const tagStart = comment.start + match.index;
+    const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
+    return {
+      name,
+      text: (pattern ?? text).trim(),
+      commentStart: comment.start,
+      isInLineComment,
+      start: tagStart,
+      end: tagStart + match[0].trimEnd().length,
+    };
+  });
 }
 
 /**
@@ -133,5 +141,5 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
  * in a scoped package name is not a tag. The text of `@pattern` may itself contain `@`, so it ends
  * only at the end of the line or at a tag that follows white space.
  */
-export const TAG: RegExp =
+export const DOC_TAG_PATTERN: RegExp =
   /(?<![\w@{]|\W`(?=[^`\n]*`))@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

@@ -1,7 +1,8 @@
 /**
  * Static detection of ReDoS (regular expression denial of service) in `@pattern` tags. Patterns run
  * on text from peers, and catastrophic backtracking would block the event loop. The analysis looks
- * for ambiguity in the pattern's Glushkov automaton.
+ * for ambiguity in the pattern's Glushkov automaton. It is an estimate; dedicated checkers such as
+ * `redos-detector` are more exact.
  */
 import { MAX_PATTERN_LENGTH } from './model.ts';
 
@@ -45,17 +46,17 @@ function riskOf(automaton: Automaton): PatternRisk | undefined {
 
 /**
  * Returns the `@maxLength` to recommend for a polynomial pattern: the length of the longest text
- * that can be split between the pattern's loops in at most {@link MAX_SPLITS} ways.
+ * that can be split between the pattern's loops in at most {@link MAX_TEXT_SPLITS} ways.
  */
 export function longestSafeText(pattern: string): number {
   const degree = degreeOf(new Automaton(pattern));
   // There are length ** n / n! ways to split a text at n positions.
-  let length = MAX_SPLITS ** (1 / degree);
-  for (let n = 2; n <= degree; n++) length *= n ** (1 / degree);
-  return Math.min(Math.floor(length), MAX_PATTERN_LENGTH);
+  let safeLength = MAX_TEXT_SPLITS ** (1 / degree);
+  for (let factor = 2; factor <= degree; factor++) safeLength *= factor ** (1 / degree);
+  return Math.min(Math.floor(safeLength), MAX_PATTERN_LENGTH);
 }
 
-const MAX_SPLITS = 8_000_000;
+const MAX_TEXT_SPLITS = 8_000_000;
 
 function degreeOf(automaton: Automaton): number {
   try {
@@ -68,9 +69,10 @@ function degreeOf(automaton: Automaton): number {
 
 /**
  * How the automaton models a group that is repeated three or more times: as two copies (`twice`),
- * or as a loop (`groupLoops`). More than `MANY_TIMES` repetitions are a loop in both modes.
+ * or as a loop (`groupLoops`). More than `MAX_NON_LOOP_REPEATS` repetitions are a loop in both
+ * modes.
  */
-type Repeats = 'twice' | 'groupLoops';
+type RepeatMode = 'twice' | 'groupLoops';
 
 class TooLarge extends Error {}
 
@@ -84,7 +86,7 @@ interface Part {
   readonly isNullable: boolean;
 }
 
-const EMPTY_PART: Part = { first: [], last: [], isNullable: true };
+const EMPTY_FRAGMENT: Part = { first: [], last: [], isNullable: true };
 
 /**
  * The Glushkov automaton of a pattern. It has a state for each character or character class in the
@@ -92,12 +94,12 @@ const EMPTY_PART: Part = { first: [], last: [], isNullable: true };
  */
 class Automaton {
   readonly #tokens: readonly string[];
-  readonly #samples: readonly string[];
+  readonly #sampleCharacters: readonly string[];
   /**
    * For each state, the bit set of the sample characters that it matches. See
-   * {@link #charactersOf}.
+   * {@link #characterMaskOf}.
    */
-  readonly #characters: bigint[] = [];
+  readonly #characterMasks: bigint[] = [];
   readonly #edges: Set<number>[] = [];
   /**
    * Edges that were added twice, as in `(a+)+`. Each round of such a loop can match in two ways.
@@ -107,7 +109,7 @@ class Automaton {
    * The highest degree found so far. It serves as the result if the analysis has to be abandoned.
    */
   minDegree = 1;
-  readonly #repeats: Repeats;
+  readonly #repeatMode: RepeatMode;
   /**
    * Whether a match can still fail after the automaton has reached a final state. That is the case
    * if an assertion contains or follows a repetition, or if a group must be repeated more than
@@ -116,18 +118,18 @@ class Automaton {
   #canFailLate = false;
   #hasRepeat = false;
   #tokenIndex = 0;
-  #steps = 0;
+  #stepCount = 0;
 
-  constructor(pattern: string, repeats: Repeats = 'twice') {
-    this.#repeats = repeats;
-    this.#tokens = pattern.match(TOKEN) ?? [];
-    this.#samples = [...new Set([...SAMPLES, ...pattern, ...escapedMembers(pattern)])];
+  constructor(pattern: string, repeats: RepeatMode = 'twice') {
+    this.#repeatMode = repeats;
+    this.#tokens = pattern.match(REGEX_TOKEN) ?? [];
+    this.#sampleCharacters = [...new Set([...SAMPLE_CHARACTERS, ...pattern, ...escapedMembers(pattern)])];
   }
 
   risk(): PatternRisk | undefined {
-    const loops = this.#build();
-    if (this.#isExponential(loops)) return 'exponential';
-    return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to)))
+    const loopStates = this.#buildAutomaton();
+    if (this.#isExponential(loopStates)) return 'exponential';
+    return loopStates.some((from) => loopStates.some((to) => from !== to && this.#sharesText(from, to)))
       ? 'polynomial'
       : undefined;
   }
@@ -137,21 +139,21 @@ class Automaton {
    * between.
    */
   degree(): number {
-    const loops = this.#build();
-    if (this.#isExponential(loops)) return 1;
+    const loopStates = this.#buildAutomaton();
+    if (this.#isExponential(loopStates)) return 1;
     // The degree of a loop depends on those of the loops after it. Later loops reach fewer states,
     // so sorting by that number handles them first.
-    const ordered = loops.toReversed().map((from) => ({ from, reached: this.#reachable(from) }));
-    ordered.sort((a, b) => a.reached.size - b.reached.size);
-    const degrees = new Map<number, number>();
-    for (const { from, reached } of ordered) {
-      let most = 1;
-      for (const [to, degree] of degrees) {
-        if (degree < most || !reached.has(to)) continue;
-        most = this.#sharesText(from, to) ? degree + 1 : degree;
+    const orderedLoops = loopStates.toReversed().map((from) => ({ from, reached: this.#reachableStates(from) }));
+    orderedLoops.sort((a, b) => a.reached.size - b.reached.size);
+    const degreesByLoop = new Map<number, number>();
+    for (const { from, reached } of orderedLoops) {
+      let maxDegree = 1;
+      for (const [toState, degree] of degreesByLoop) {
+        if (degree < maxDegree || !reached.has(toState)) continue;
+        maxDegree = this.#sharesText(from, toState) ? degree + 1 : degree;
       }
-      degrees.set(from, most);
-      this.minDegree = Math.max(this.minDegree, most);
+      degreesByLoop.set(from, maxDegree);
+      this.minDegree = Math.max(this.minDegree, maxDegree);
     }
     return this.minDegree;
   }
@@ -164,105 +166,111 @@ class Automaton {
   }
 
   /** Builds the automaton from the pattern, and returns the states that are in loops. */
-  #build(): readonly number[] {
+  #buildAutomaton(): readonly number[] {
     // Without `^`, a match may begin anywhere. That is modeled as a loop over any character before
     // the pattern.
-    const start = this.#state(ANY | START);
-    const whole = this.#alternatives();
-    if (whole.isNullable && !this.#canFailLate) return [];
-    this.#connect(
-      { first: [start], last: [start], isNullable: false },
-      { first: [start, ...whole.first], last: [], isNullable: false },
+    const startState = this.#addState(ANY_CHARACTER_MASK | TEXT_START_BIT);
+    const wholePattern = this.#parseAlternatives();
+    if (wholePattern.isNullable && !this.#canFailLate) return [];
+    this.#addEdges(
+      { first: [startState], last: [startState], isNullable: false },
+      { first: [startState, ...wholePattern.first], last: [], isNullable: false },
     );
-    if (this.#canFailLate) return this.#loops();
+    if (this.#canFailLate) return this.#findLoopStates();
     // Reaching a final state means a match, which ends the backtracking. So those states are cut
     // off.
-    for (const next of this.#edges) for (const end of whole.last) next.delete(end);
-    for (const end of whole.last) this.#edges[end]?.clear();
-    return this.#loops();
+    for (const nextStates of this.#edges) for (const endState of wholePattern.last) nextStates.delete(endState);
+    for (const endState of wholePattern.last) this.#edges[endState]?.clear();
+    return this.#findLoopStates();
   }
 
-  #alternatives(): Part {
-    let whole = this.#sequence();
+  #parseAlternatives(): Part {
+    let combinedFragment = this.#parseSequence();
     while (this.#tokens[this.#tokenIndex] === '|') {
       this.#tokenIndex++;
-      const other = this.#sequence();
-      whole = {
-        first: [...whole.first, ...other.first],
-        last: [...whole.last, ...other.last],
-        isNullable: whole.isNullable || other.isNullable,
+      const nextAlternative = this.#parseSequence();
+      combinedFragment = {
+        first: [...combinedFragment.first, ...nextAlternative.first],
+        last: [...combinedFragment.last, ...nextAlternative.last],
+        isNullable: combinedFragment.isNullable || nextAlternative.isNullable,
       };
     }
-    return whole;
+    return combinedFragment;
   }
 
-  #sequence(): Part {
-    let whole = EMPTY_PART;
+  #parseSequence(): Part {
+    let sequenceFragment = EMPTY_FRAGMENT;
     for (
       let token = this.#tokens[this.#tokenIndex];
       token !== undefined && token !== '|' && token !== ')';
       token = this.#tokens[this.#tokenIndex]
     ) {
-      const from = this.#edges.length;
-      const part = this.#atom(token);
-      whole = this.#join(whole, this.#repeat(part, from));
+      const firstState = this.#edges.length;
+      const atomFragment = this.#parseAtom(token);
+      sequenceFragment = this.#concatenate(sequenceFragment, this.#parseQuantifier(atomFragment, firstState));
     }
-    return whole;
+    return sequenceFragment;
   }
 
-  #atom(token: string): Part {
+  #parseAtom(token: string): Part {
     this.#tokenIndex++;
     if (token.startsWith('(')) {
-      const inner = this.#alternatives();
+      const groupFragment = this.#parseAlternatives();
       this.#tokenIndex++;
       // A lookaround is modeled as a dead-end branch, which is tried each time the search gets
       // here.
-      return /^\(\?<?[=!]/u.test(token) ? { ...this.#assertion(), first: inner.first } : inner;
+      return /^\(\?<?[=!]/u.test(token) ? { ...this.#parseAssertion(), first: groupFragment.first } : groupFragment;
     }
-    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#assertion();
-    const state = this.#state(token === '^' ? START : token === '$' ? END : this.#charactersOf(token));
+    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#parseAssertion();
+    const state = this.#addState(
+      token === '^' ? TEXT_START_BIT : token === '$' ? TEXT_END_BIT : this.#characterMaskOf(token),
+    );
     return { first: [state], last: [state], isNullable: false };
   }
 
-  #assertion(): Part {
+  #parseAssertion(): Part {
     this.#canFailLate ||= this.#hasRepeat;
-    return EMPTY_PART;
+    return EMPTY_FRAGMENT;
   }
 
   /**
    * Applies the quantifier after a part, if there is one. `from` is the index of the part's first
    * state.
    */
-  #repeat(part: Part, from: number): Part {
-    const [, sign, least = '', comma, most = ''] =
+  #parseQuantifier(part: Part, from: number): Part {
+    const [, quantifierSign, least = '', comma, most = ''] =
       /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#tokenIndex] ?? '') ?? [];
-    if (sign === undefined && least === '') return part;
+    if (quantifierSign === undefined && least === '') return part;
     this.#tokenIndex++;
-    const isOptional = part.isNullable || sign === '*' || sign === '?' || (sign === undefined && Number(least) === 0);
-    const max =
-      sign === '?'
+    const isOptional =
+      part.isNullable ||
+      quantifierSign === '*' ||
+      quantifierSign === '?' ||
+      (quantifierSign === undefined && Number(least) === 0);
+    const maxRepeats =
+      quantifierSign === '?'
         ? 1
-        : sign !== undefined || (comma !== '' && most === '')
+        : quantifierSign !== undefined || (comma !== '' && most === '')
           ? Infinity
           : Number(comma === '' ? least : most);
-    if (max === 0) return EMPTY_PART;
-    if (max === 1) return { ...part, isNullable: isOptional };
-    const isSingle = this.#edges.length === from + 1 && !part.isNullable;
+    if (maxRepeats === 0) return EMPTY_FRAGMENT;
+    if (maxRepeats === 1) return { ...part, isNullable: isOptional };
+    const isSingleState = this.#edges.length === from + 1 && !part.isNullable;
     this.#hasRepeat = true;
     const isGroup = this.#tokens[this.#tokenIndex - 2] === ')';
-    const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && isGroup;
+    const isGroupLoop = this.#repeatMode === 'groupLoops' && maxRepeats > 2 && isGroup;
     this.#canFailLate ||= isGroup && Number(least) > 2;
-    if (max === Infinity || isGroupLoop || (max > MANY_TIMES && !isSingle)) {
-      this.#connect(part, part);
+    if (maxRepeats === Infinity || isGroupLoop || (maxRepeats > MAX_NON_LOOP_REPEATS && !isSingleState)) {
+      this.#addEdges(part, part);
       return { ...part, isNullable: isOptional };
     }
-    const copy = this.#copy(part, from);
-    const second = { ...copy, isNullable: copy.isNullable || comma !== '' };
-    return { ...this.#join(part, second), isNullable: isOptional };
+    const copiedFragment = this.#copyFragment(part, from);
+    const secondRepeat = { ...copiedFragment, isNullable: copiedFragment.isNullable || comma !== '' };
+    return { ...this.#concatenate(part, secondRepeat), isNullable: isOptional };
   }
 
-  #join(left: Part, right: Part): Part {
-    this.#connect(left, right);
+  #concatenate(left: Part, right: Part): Part {
+    this.#addEdges(left, right);
     return {
       first: left.isNullable ? [...left.first, ...right.first] : left.first,
       last: right.isNullable ? [...left.last, ...right.last] : right.last,
@@ -270,50 +278,50 @@ class Automaton {
     };
   }
 
-  #connect({ last }: Part, { first }: Part): void {
-    for (const from of last) {
-      for (const to of first) {
-        if (this.#edges[from]?.has(to) === true) this.#duplicateEdges.push([from, to]);
-        this.#edges[from]?.add(to);
+  #addEdges({ last }: Part, { first }: Part): void {
+    for (const fromState of last) {
+      for (const toState of first) {
+        if (this.#edges[fromState]?.has(toState) === true) this.#duplicateEdges.push([fromState, toState]);
+        this.#edges[fromState]?.add(toState);
         this.#countStep();
       }
     }
   }
 
-  #state(characters: bigint): number {
-    if (this.#edges.length === MAX_STATES) throw new TooLarge();
-    this.#characters.push(characters);
+  #addState(characters: bigint): number {
+    if (this.#edges.length === MAX_AUTOMATON_STATES) throw new TooLarge();
+    this.#characterMasks.push(characters);
     return this.#edges.push(new Set()) - 1;
   }
 
   /** Duplicates a part, which consists of all states from index `from` on, and returns the copy. */
-  #copy({ first, last, isNullable }: Part, from: number): Part {
-    const offset = this.#edges.length - from;
-    for (let state = from; state < from + offset; state++) this.#state(this.#characters[state] as bigint);
-    for (let state = from; state < from + offset; state++)
-      for (const to of this.#edges[state] ?? []) this.#edges[state + offset]?.add(to + offset);
-    const moved = (states: readonly number[]): number[] => states.map((state) => state + offset);
-    return { first: moved(first), last: moved(last), isNullable };
+  #copyFragment({ first, last, isNullable }: Part, from: number): Part {
+    const stateOffset = this.#edges.length - from;
+    for (let state = from; state < from + stateOffset; state++) this.#addState(this.#characterMasks[state] as bigint);
+    for (let state = from; state < from + stateOffset; state++)
+      for (const toState of this.#edges[state] ?? []) this.#edges[state + stateOffset]?.add(toState + stateOffset);
+    const shiftStates = (states: readonly number[]): number[] => states.map((state) => state + stateOffset);
+    return { first: shiftStates(first), last: shiftStates(last), isNullable };
   }
 
   /** Returns a bit set of the sample characters that a character, an escape or a class matches. */
-  #charactersOf(token: string): bigint {
-    const expression = new RegExp(`^${token}$`, 'u');
-    return this.#samples.reduce(
-      (bits, sample, index) => (expression.test(sample) ? bits | (FIRST_SAMPLE << BigInt(index)) : bits),
+  #characterMaskOf(token: string): bigint {
+    const tokenRegExp = new RegExp(`^${token}$`, 'u');
+    return this.#sampleCharacters.reduce(
+      (bits, sample, index) => (tokenRegExp.test(sample) ? bits | (FIRST_SAMPLE_BIT << BigInt(index)) : bits),
       0n,
     );
   }
 
   /** The states that can be reached again from themselves. */
-  #loops(): readonly number[] {
-    return this.#edges.flatMap((_, state) => (this.#reaches([state], ([at]) => at === state) ? [state] : []));
+  #findLoopStates(): readonly number[] {
+    return this.#edges.flatMap((_, state) => (this.#canReachGoal([state], ([at]) => at === state) ? [state] : []));
   }
 
-  #reachable(from: number): ReadonlySet<number> {
-    const reached = new Set([from]);
-    for (const state of reached) for (const next of this.#edges[state] ?? []) reached.add(next);
-    return reached;
+  #reachableStates(from: number): ReadonlySet<number> {
+    const reachedStates = new Set([from]);
+    for (const state of reachedStates) for (const nextState of this.#edges[state] ?? []) reachedStates.add(nextState);
+    return reachedStates;
   }
 
   /**
@@ -321,8 +329,11 @@ class Automaton {
    * backtracking takes exponential time.
    */
   #hasTwoWays(state: number): boolean {
-    const isBack = (states: readonly number[]): boolean => states.every((other) => other === state);
-    return this.#reaches([state, state], (states) => states[0] !== states[1] && this.#reaches(states, isBack));
+    const isBackAtStart = (states: readonly number[]): boolean => states.every((other) => other === state);
+    return this.#canReachGoal(
+      [state, state],
+      (states) => states[0] !== states[1] && this.#canReachGoal(states, isBackAtStart),
+    );
   }
 
   /**
@@ -331,23 +342,23 @@ class Automaton {
    * backtracking takes polynomial time.
    */
   #sharesText(from: number, to: number): boolean {
-    return this.#reaches([from, from, to], ([a, b, c]) => a === from && b === to && c === to);
+    return this.#canReachGoal([from, from, to], ([a, b, c]) => a === from && b === to && c === to);
   }
 
   /**
    * Searches the product automaton: follows the same text from each of the `start` states at once,
    * and returns whether that can lead to a combination of states that satisfies `isGoal`.
    */
-  #reaches(start: readonly number[], isGoal: (states: readonly number[]) => boolean): boolean {
-    const seen = new Set<string>();
-    const open = [start];
-    for (let states = open.pop(); states !== undefined; states = open.pop()) {
-      for (const next of this.#successors(states)) {
+  #canReachGoal(start: readonly number[], isGoal: (states: readonly number[]) => boolean): boolean {
+    const seenStateKeys = new Set<string>();
+    const pendingStates = [start];
+    for (let states = pendingStates.pop(); states !== undefined; states = pendingStates.pop()) {
+      for (const nextStates of this.#successors(states)) {
         this.#countStep();
-        if (isGoal(next)) return true;
-        const key = next.join();
-        if (!seen.has(key)) open.push(next);
-        seen.add(key);
+        if (isGoal(nextStates)) return true;
+        const key = nextStates.join();
+        if (!seenStateKeys.has(key)) pendingStates.push(nextStates);
+        seenStateKeys.add(key);
       }
     }
     return false;
@@ -355,20 +366,20 @@ class Automaton {
 
   /** Returns every combination of next states that a single character can lead to from `states`. */
   #successors(states: readonly number[]): readonly (readonly number[])[] {
-    let ways: { readonly to: readonly number[]; readonly characters: bigint }[] = [{ to: [], characters: -1n }];
+    let transitions: { readonly to: readonly number[]; readonly characters: bigint }[] = [{ to: [], characters: -1n }];
     for (const state of states) {
-      ways = ways.flatMap(({ to, characters }) =>
+      transitions = transitions.flatMap(({ to, characters }) =>
         [...(this.#edges[state] ?? [])].flatMap((next) => {
-          const common = characters & (this.#characters[next] as bigint);
-          return common === 0n ? [] : [{ to: [...to, next], characters: common }];
+          const commonCharacters = characters & (this.#characterMasks[next] as bigint);
+          return commonCharacters === 0n ? [] : [{ to: [...to, next], characters: commonCharacters }];
         }),
       );
     }
-    return ways.map(({ to }) => to);
+    return transitions.map(({ to }) => to);
   }
 
   #countStep(): void {
-    if (++this.#steps > MAX_STEPS) throw new TooLarge();
+    if (++this.#stepCount > MAX_SEARCH_STEPS) throw new TooLarge();
   }
 }
 
@@ -380,31 +391,33 @@ class Automaton {
 function escapedMembers(pattern: string): string[] {
   const escapes = [...new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu))];
   if (escapes.length === 0) return [];
-  const properties = escapes.filter((text) => text.startsWith('\\p'));
-  const overlaps = properties.flatMap((one, at) => properties.slice(0, at).map((other) => `(?=${one})${other}`));
-  const all = Array.from({ length: SAMPLED_CHARACTERS }, (_, code) => String.fromCodePoint(code)).join('');
-  return [...escapes, ...overlaps].flatMap((text) => new RegExp(text, 'u').exec(all)?.[0] ?? []);
+  const propertyEscapes = escapes.filter((text) => text.startsWith('\\p'));
+  const overlapPatterns = propertyEscapes.flatMap((one, at) =>
+    propertyEscapes.slice(0, at).map((other) => `(?=${one})${other}`),
+  );
+  const allCharacters = Array.from({ length: SAMPLED_CODE_POINTS }, (_, code) => String.fromCodePoint(code)).join('');
+  return [...escapes, ...overlapPatterns].flatMap((text) => new RegExp(text, 'u').exec(allCharacters)?.[0] ?? []);
 }
 
-const SAMPLED_CHARACTERS = 0x2_0001;
+const SAMPLED_CODE_POINTS = 0x2_0001;
 
 /**
  * Splits a pattern into tokens: group openers, classes, escapes, quantifiers and single characters.
  */
-const TOKEN =
+const REGEX_TOKEN =
   /\((?:\?(?:<?[=!]|<[^>]*>|[a-z-]*:))?|\[(?:\\.|[^\]\\])*\]|\\(?:u\{[^}]*\}|u[dD][89abAB]..\\u[dD][c-fC-F]..|u....|x..|c.|[pP]\{[^}]*\}|k<[^>]*>|[1-9]\d*|.)|(?:[*+?]|\{\d+,?\d*\})\??|./gsu;
 
 /**
  * The bits of a character set: the start of the text, its end, and then one bit for each sample.
  */
-const START = 1n;
-const END = 2n;
-const FIRST_SAMPLE = 4n;
-const ANY = ~(START | END);
+const TEXT_START_BIT = 1n;
+const TEXT_END_BIT = 2n;
+const FIRST_SAMPLE_BIT = 4n;
+const ANY_CHARACTER_MASK = ~(TEXT_START_BIT | TEXT_END_BIT);
 
 /** Sample characters that are enough to tell the common character classes apart. */
-const SAMPLES = `${String.fromCharCode(...Array(128).keys())}éßЖλ٣中あ\u00a0\u0301\u2028😀`;
+const SAMPLE_CHARACTERS = `${String.fromCharCode(...Array(128).keys())}éßЖλ٣中あ\u00a0\u0301\u2028😀`;
 
-const MANY_TIMES = 10;
-const MAX_STATES = 200;
-const MAX_STEPS = 200_000;
+const MAX_NON_LOOP_REPEATS = 10;
+const MAX_AUTOMATON_STATES = 200;
+const MAX_SEARCH_STEPS = 200_000;

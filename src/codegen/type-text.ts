@@ -20,36 +20,38 @@ export interface TypeNames {
 
 /** Prints a type as TypeScript. Declared types appear by name, and inline types are written out. */
 export function typeText(type: TypeModel, names: TypeNames): string {
-  const text = (part: TypeModel): string => typeText(part, names);
+  const partText = (part: TypeModel): string => typeText(part, names);
   switch (type.kind) {
     case 'scalar':
       return names.scalar(type);
     case 'literals':
       return type.values.map(literalText).join(' | ');
     case 'list':
-      return `${type.readonly ? 'readonly ' : ''}${itemText(text(type.item))}[]`;
+      return `${type.readonly ? 'readonly ' : ''}${itemText(partText(type.item))}[]`;
     case 'set':
-      return `${type.readonly === true ? 'ReadonlySet' : 'Set'}<${text(type.item)}>`;
+      return `${type.readonly === true ? 'ReadonlySet' : 'Set'}<${partText(type.item)}>`;
     case 'map':
-      return `${type.readonly === true ? 'ReadonlyMap' : 'Map'}<${text(type.key)}, ${text(type.value)}>`;
+      return `${type.readonly === true ? 'ReadonlyMap' : 'Map'}<${partText(type.key)}, ${partText(type.value)}>`;
     case 'record':
-      return `Record<string, ${text(type.value)}>`;
+      return `Record<string, ${partText(type.value)}>`;
     case 'tuple': {
-      const items = type.items.map((item, index) => (index < type.required ? text(item) : `${itemText(text(item))}?`));
-      if (type.rest !== undefined) items.push(`...${itemText(text(type.rest))}[]`);
-      return `${type.readonly === true ? 'readonly ' : ''}[${items.join(', ')}]`;
+      const itemTexts = type.items.map((item, index) =>
+        index < type.required ? partText(item) : `${itemText(partText(item))}?`,
+      );
+      if (type.rest !== undefined) itemTexts.push(`...${itemText(partText(type.rest))}[]`);
+      return `${type.readonly === true ? 'readonly ' : ''}[${itemTexts.join(', ')}]`;
     }
     case 'nullable':
-      return `${text(type.inner)} | null`;
+      return `${partText(type.inner)} | null`;
     case 'undefinable':
-      return `${text(type.inner)} | undefined`;
+      return `${partText(type.inner)} | undefined`;
     case 'choice':
-      return type.members.map(text).join(' | ');
+      return type.members.map(partText).join(' | ');
     case 'limited':
-      return text(type.inner);
+      return partText(type.inner);
     case 'alias':
       return (
-        (type.written && names.written?.(type.written)) ?? namedText(type, names) ?? text(type.target as TypeModel)
+        (type.written && names.written?.(type.written)) ?? namedText(type, names) ?? partText(type.target as TypeModel)
       );
     case 'shape':
       return namedText(type.shape, names) ?? bodyText(type.shape, names);
@@ -59,10 +61,10 @@ export function typeText(type: TypeModel, names: TypeNames): string {
 /** The name of a type, such as `User` or `Page<User>`; `undefined` for an inline object type. */
 export function namedText(type: AliasModel | Shape, names: TypeNames): string | undefined {
   const { declaration, expression } = type;
-  const named = expression?.declaration ?? declaration;
-  if (named === undefined && 'isKnownByName' in type) return type.name;
-  if (named !== undefined) names.declared(named);
-  return expression?.text?.(expression.parts.map((part) => typeText(part, names))) ?? named?.name;
+  const namedDeclaration = expression?.declaration ?? declaration;
+  if (namedDeclaration === undefined && 'isKnownByName' in type) return type.name;
+  if (namedDeclaration !== undefined) names.declared(namedDeclaration);
+  return expression?.text?.(expression.parts.map((part) => typeText(part, names))) ?? namedDeclaration?.name;
 }
 
 /** Prints the fields or members of a shape, even if the shape has a name. */
@@ -79,11 +81,11 @@ export function bodyText({ body }: Shape, names: TypeNames): string {
  * Prints an inline object type. `first` is the text of an extra member to put before the fields.
  */
 export function structText(fields: readonly Field[], names: TypeNames, first?: string): string {
-  const members = fields.map(
+  const memberTexts = fields.map(
     (field) => `${propertyKey(field.name)}${field.optional ? '?' : ''}: ${fieldText(field, names)}`,
   );
-  if (first !== undefined) members.unshift(first);
-  return members.length === 0 ? 'Record<string, never>' : `{ ${members.join('; ')} }`;
+  if (first !== undefined) memberTexts.unshift(first);
+  return memberTexts.length === 0 ? 'Record<string, never>' : `{ ${memberTexts.join('; ')} }`;
 }
 
 /** Prints the type of a field, with `| undefined` if an optional field allows it. */
@@ -100,8 +102,8 @@ function itemText(text: string): string {
 
 /** A string as a single-quoted literal. */
 export function quote(text: string): string {
-  const escaped = JSON.stringify(text).slice(1, -1).replace(/\\"/gu, '"').replace(/'/gu, "\\'");
-  return `'${escaped.replace(/[\u2028\u2029]/gu, (character) => `\\u${character.charCodeAt(0).toString(16)}`)}'`;
+  const escapedText = JSON.stringify(text).slice(1, -1).replace(/\\"/gu, '"').replace(/'/gu, "\\'");
+  return `'${escapedText.replace(/[\u2028\u2029]/gu, (character) => `\\u${character.charCodeAt(0).toString(16)}`)}'`;
 }
 
 /** Prints a literal value as TypeScript. */
@@ -113,20 +115,20 @@ export function literalText(value: LiteralValue): string {
 
 /** Prints a property name, in quotes if it is not an identifier. */
 export function propertyKey(name: string): string {
-  return IDENTIFIER.test(name) ? name : quote(name);
+  return IDENTIFIER_PATTERN.test(name) ? name : quote(name);
 }
 
 /** Prints `object.name`, or `object['name']` if the name is not an identifier. */
 export function propertyAccess(object: string, name: string): string {
-  return IDENTIFIER.test(name) ? `${object}.${name}` : `${object}[${quote(name)}]`;
+  return IDENTIFIER_PATTERN.test(name) ? `${object}.${name}` : `${object}[${quote(name)}]`;
 }
 
-const IDENTIFIER = /^[A-Za-z_$][\w$]*$/u;
+const IDENTIFIER_PATTERN = /^[A-Za-z_$][\w$]*$/u;
 
 /** Converts a name such as `dataItems` or `data-items` to `DataItems`. */
 export function toPascalCase(text: string): string {
-  const joined = text.replace(/[^A-Za-z0-9]+(.)?/gu, (_, next: string | undefined) => next?.toUpperCase() ?? '');
-  return joined.slice(0, 1).toUpperCase() + joined.slice(1);
+  const joinedWords = text.replace(/[^A-Za-z0-9]+(.)?/gu, (_, next: string | undefined) => next?.toUpperCase() ?? '');
+  return joinedWords.slice(0, 1).toUpperCase() + joinedWords.slice(1);
 }
 
 /**

@@ -73,7 +73,7 @@ export function intercept(
   interceptors: readonly (ClientInterceptor | Interceptor)[],
 ): Channel {
   return Object.assign(
-    interceptChannel(expectChannel(toChannel(given)), toInterceptors(interceptors, CLIENT_SIDE)),
+    interceptChannel(expectChannel(toChannel(given)), toInterceptors(interceptors, CLIENT_CALL_ADAPTER)),
     CALLER_METHODS,
   );
 }
@@ -107,10 +107,10 @@ function toInterceptor<TCall>(object: InterceptorObject<TCall>, side: Side<TCall
     const hasOneResponse = kind === 'unary' || kind === 'clientStreaming';
     if (!(hasOneResponse ? object.unary : object.stream)) return next(call);
     const deprecatedCall = side.toDeprecatedCall(call);
-    const pass = async (passed: TCall): Promise<unknown> => next(side.applyChanges(call, passed));
+    const callNext = async (passed: TCall): Promise<unknown> => next(side.applyChanges(call, passed));
     return hasOneResponse
-      ? object.unary?.(deprecatedCall, pass)
-      : object.stream?.(deprecatedCall, (passed) => itemsOf(pass(passed)));
+      ? object.unary?.(deprecatedCall, callNext)
+      : object.stream?.(deprecatedCall, (passed) => itemsOf(callNext(passed)));
   };
 }
 
@@ -119,13 +119,13 @@ function toInterceptor<TCall>(object: InterceptorObject<TCall>, side: Side<TCall
  * through unchanged, because the server decides later which details its client may see.
  */
 function itemsOf(response: Promise<unknown>): AsyncIterableIterator<unknown> {
-  const opening = response.then((items) => (items as AsyncIterable<unknown>)[Symbol.asyncIterator]());
+  const iteratorPromise = response.then((items) => (items as AsyncIterable<unknown>)[Symbol.asyncIterator]());
   // Prevent an unhandled rejection. If the stream fails to open, `next` throws the error to the
   // reader.
-  const opened = opening.catch(() => undefined);
+  const iteratorIfOpened = iteratorPromise.catch(() => undefined);
   return {
-    next: async () => (await opening).next(),
-    return: async () => (await (await opened)?.return?.()) ?? { value: undefined, done: true },
+    next: async () => (await iteratorPromise).next(),
+    return: async () => (await (await iteratorIfOpened)?.return?.()) ?? { value: undefined, done: true },
     [Symbol.asyncIterator]() {
       return this;
     },
@@ -146,7 +146,7 @@ export interface Side<TCall> {
 }
 
 /** @internal */
-export const CLIENT_SIDE: Side<OutgoingCall> = {
+export const CLIENT_CALL_ADAPTER: Side<OutgoingCall> = {
   toDeprecatedCall: ({ method, request, metadata, signal, options }) =>
     ({ ...inputOf(method, request), options: { ...options, metadata, ...(signal && { signal }) } }) as OutgoingCall,
   applyChanges(call, passed) {
@@ -156,7 +156,7 @@ export const CLIENT_SIDE: Side<OutgoingCall> = {
 };
 
 /** @internal */
-export const SERVER_SIDE: Side<ReceivedCall> = {
+export const SERVER_CALL_ADAPTER: Side<ReceivedCall> = {
   toDeprecatedCall: ({ method, request, context }) => ({ ...inputOf(method, request), context }) as ReceivedCall,
   applyChanges: (call, passed) => ({ ...call, request: requestOf(passed), context: passed.context }),
 };

@@ -12,19 +12,19 @@ import { parseCertificates } from '../transports/certs/pem.ts';
  */
 export function withSharedCertificate(options: ClusterOptions, cert: Pem): ClusterOptions {
   if (options?.authorize !== undefined || options?.joinToken !== undefined) return options;
-  const own = findFirstReleaseCertificate(cert);
-  if (own === undefined) return options;
+  const legacyCertificate = findFirstReleaseCertificate(cert);
+  if (legacyCertificate === undefined) return options;
   return {
     ...options,
     authorize: ({ nodeId, certificate }) =>
-      certificate !== undefined && (own.equals(certificate.raw) || isValidForNode(certificate, nodeId)),
+      certificate !== undefined && (legacyCertificate.equals(certificate.raw) || isValidForNode(certificate, nodeId)),
   };
 }
 
 function findFirstReleaseCertificate(cert: Pem): Buffer | undefined {
   try {
     const [{ issuer, raw }] = parseCertificates(cert, 'cert');
-    return issuer.startsWith('CN=RpcNet development CA ') && raw.includes(COMMON_NAME) ? raw : undefined;
+    return issuer.startsWith('CN=RpcNet development CA ') && raw.includes(LOCALHOST_NAME_DER) ? raw : undefined;
   } catch {
     // The certificate cannot be parsed. This is expected on the in-memory network, which accepts
     // any text.
@@ -36,4 +36,4 @@ function findFirstReleaseCertificate(cert: Pem): Buffer | undefined {
  * The DER encoding of `CN=localhost` as a PrintableString, which identifies certificates of the
  * first release. Later releases write a UTF8String.
  */
-const COMMON_NAME = Buffer.from('\x06\x03\x55\x04\x03\x13\x09localhost', 'latin1');
+const LOCALHOST_NAME_DER = Buffer.from('\x06\x03\x55\x04\x03\x13\x09localhost', 'latin1');

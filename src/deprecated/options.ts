@@ -10,7 +10,7 @@ import type { Profile, SwimSettings } from '../cluster/swim/settings.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 import type { ServerOptions } from '../rpc/server/server-options.ts';
 import type { MethodOptions } from '../rpc/wire/method.ts';
-import { CLIENT_SIDE, SERVER_SIDE, type Side, toInterceptors } from './interceptors.ts';
+import { CLIENT_CALL_ADAPTER, SERVER_CALL_ADAPTER, type Side, toInterceptors } from './interceptors.ts';
 
 /** @deprecated Use `MethodOptions`. */
 export type RawMethodOptions = Pick<MethodOptions, 'idempotent' | 'safe' | 'timeoutMs'>;
@@ -52,19 +52,19 @@ export interface PartitionOptions {
 
 /** @internal */
 export function toClientOptions(options: ClientOptions): ClientOptions {
-  return withInterceptors(translateOptions(options, CLIENT_SPELLINGS), CLIENT_SIDE);
+  return withInterceptors(translateOptions(options, CLIENT_SPELLINGS), CLIENT_CALL_ADAPTER);
 }
 
 /** @internal */
 export function toServerOptions(options: ServerOptions): ServerOptions {
-  return withInterceptors(translateOptions(options, SERVER_SPELLINGS), SERVER_SIDE);
+  return withInterceptors(translateOptions(options, SERVER_SPELLINGS), SERVER_CALL_ADAPTER);
 }
 
 /** @internal */
 export function toClusterOptions(options: ClusterOptions): ClusterOptions {
-  const current = translateOptions(options, CLUSTER_SPELLINGS);
-  const tuning = current?.tuning && toSwimSettings(current.tuning);
-  return tuning === current?.tuning ? current : ({ ...current, tuning } as ClusterOptions);
+  const currentOptions = translateOptions(options, CLUSTER_SPELLINGS);
+  const tuning = currentOptions?.tuning && toSwimSettings(currentOptions.tuning);
+  return tuning === currentOptions?.tuning ? currentOptions : ({ ...currentOptions, tuning } as ClusterOptions);
 }
 
 /** @internal */
@@ -75,36 +75,36 @@ export function toSwimSettings<T extends object>(settings: T): T {
 /**
  * Maps each deprecated option name to a function that translates its value into current options.
  */
-type Spellings = Readonly<
+type OptionSpellings = Readonly<
   Record<string, (value: never) => { readonly tuning?: object; readonly [name: string]: unknown }>
 >;
 
 /** Translates the deprecated options in an object. Returns the same object if it contains none. */
-function translateOptions<T>(options: T, spellings: Spellings): T {
+function translateOptions<T>(options: T, spellings: OptionSpellings): T {
   if (!isObject(options) || !Object.keys(spellings).some((name) => Object.hasOwn(options, name))) return options;
   const result = { ...options } as Record<string, unknown>;
-  for (const [name, toCurrent] of Object.entries(spellings)) {
+  for (const [name, toCurrentOptions] of Object.entries(spellings)) {
     const value = result[name];
     delete result[name];
     if (value === undefined) continue;
-    const { tuning, ...others } = toCurrent(value as never);
-    fillIn(result, others);
+    const { tuning, ...others } = toCurrentOptions(value as never);
+    fillInOptions(result, others);
     const { tuning: given = {} } = result;
-    if (tuning !== undefined && isObject(given)) result.tuning = fillIn({ ...given }, tuning);
+    if (tuning !== undefined && isObject(given)) result.tuning = fillInOptions({ ...given }, tuning);
   }
   return result as T;
 }
 
-function fillIn(options: Record<string, unknown>, others: object): object {
+function fillInOptions(options: Record<string, unknown>, others: object): object {
   for (const [name, value] of Object.entries(others))
     if (value !== undefined && options[name] === undefined) options[name] = value;
   return options;
 }
 
 function withInterceptors<T extends ClientOptions | ServerOptions, TCall>(options: T, side: Side<TCall>): T {
-  const list = options?.interceptors;
-  return Array.isArray(list) && list.some(isObject)
-    ? { ...options, interceptors: toInterceptors(list, side) }
+  const interceptorList = options?.interceptors;
+  return Array.isArray(interceptorList) && interceptorList.some(isObject)
+    ? { ...options, interceptors: toInterceptors(interceptorList, side) }
     : options;
 }
 
@@ -112,11 +112,11 @@ function isObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-function underTuning(...names: readonly string[]): Spellings {
+function movedToTuning(...names: readonly string[]): OptionSpellings {
   return Object.fromEntries(names.map((name) => [name, (value) => ({ tuning: { [name]: value } })]));
 }
 
-const CONNECTION_SPELLINGS = underTuning(
+const CONNECTION_SPELLINGS = movedToTuning(
   'maxMetadataBytes',
   'callCreditBytes',
   'connectionCreditBytes',
@@ -126,22 +126,22 @@ const CONNECTION_SPELLINGS = underTuning(
   'idleTimeoutMs',
 );
 
-const CLIENT_SPELLINGS: Spellings = {
+const CLIENT_SPELLINGS: OptionSpellings = {
   ...CONNECTION_SPELLINGS,
-  ...underTuning('maxWaitingCalls'),
+  ...movedToTuning('maxWaitingCalls'),
   // This option is ignored: it limits the calls that are served, and a client serves none.
   maxCalls: () => ({}),
   // This option is ignored, because each client has a connection of its own.
   shareConnection: () => ({}),
 };
 
-const SERVER_SPELLINGS: Spellings = {
+const SERVER_SPELLINGS: OptionSpellings = {
   ...CONNECTION_SPELLINGS,
-  ...underTuning('helloTimeoutMs', 'overloadRetryAfterMs'),
+  ...movedToTuning('helloTimeoutMs', 'overloadRetryAfterMs'),
 };
 
-const CLUSTER_SPELLINGS: Spellings = {
-  ...underTuning('phi', 'eventCoalesceMs'),
+const CLUSTER_SPELLINGS: OptionSpellings = {
+  ...movedToTuning('phi', 'eventCoalesceMs'),
   membership(membership: SwimSettingsOptions) {
     if (!isObject(membership)) throw invalidArgument('membership', 'an object', membership);
     const { profile, ...tuning } = membership;

@@ -20,31 +20,31 @@ export function watchCertificateRenewals(
   // New files are compared with the files that were last loaded, and not with the server's current
   // identity. The application may have replaced that identity itself, and unchanged files must not
   // undo that.
-  let loaded: Partial<ListenerIdentity> = server.settings;
+  let loadedIdentity: Partial<ListenerIdentity> = server.settings;
   let isStopped = false;
   let loggedProblem = '';
   const checkForRenewal = async (): Promise<void> => {
     try {
-      const renewed = await load();
-      if (!isStopped && !isSameIdentity(loaded, renewed)) {
-        server.cluster?.expectOwnCertificate(renewed.cert);
-        expectSameTrust(loaded, renewed);
-        await server.updateCertificate(renewed);
-        loaded = renewed;
+      const renewedIdentity = await load();
+      if (!isStopped && !isSameIdentity(loadedIdentity, renewedIdentity)) {
+        server.cluster?.expectOwnCertificate(renewedIdentity.cert);
+        expectSameTrust(loadedIdentity, renewedIdentity);
+        await server.updateCertificate(renewedIdentity);
+        loadedIdentity = renewedIdentity;
         logger.info('uses the renewed certificate');
       }
       loggedProblem = '';
     } catch (thrown) {
       const { message } = RpcError.from(thrown);
-      if (!isStopped && message !== loggedProblem) logger.warn(RENEWAL_FAILED, { reason: message });
+      if (!isStopped && message !== loggedProblem) logger.warn(RENEWAL_FAILED_MESSAGE, { reason: message });
       loggedProblem = message;
     }
-    if (!isStopped) timer = scheduleCheck();
+    if (!isStopped) checkTimer = scheduleCheck();
   };
-  let timer = scheduleCheck();
+  let checkTimer = scheduleCheck();
   return () => {
     isStopped = true;
-    timer.cancel();
+    checkTimer.cancel();
   };
 }
 
@@ -64,7 +64,7 @@ export function expectSameTrust(former: Partial<ListenerIdentity>, renewed: Part
   );
 }
 
-export const RENEWAL_FAILED = 'cannot use the certificate files, so the former ones stay';
+export const RENEWAL_FAILED_MESSAGE = 'cannot use the certificate files, so the former ones stay';
 
 /**
  * Returns whether the certificate chain leads to an authority in `ca`. If it does not, other nodes
@@ -73,10 +73,11 @@ export const RENEWAL_FAILED = 'cannot use the certificate files, so the former o
 function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {
   try {
     const chain = parseCertificates(cert, 'cert');
-    const trusted = [...parseCertificates(ca, 'ca')];
-    for (const link of chain.toReversed())
-      if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
-    return trusted.includes(chain[0]);
+    const trustedCertificates = [...parseCertificates(ca, 'ca')];
+    for (const chainCertificate of chain.toReversed())
+      if (trustedCertificates.some(({ publicKey }) => chainCertificate.verify(publicKey)))
+        trustedCertificates.push(chainCertificate);
+    return trustedCertificates.includes(chain[0]);
   } catch {
     // `cert` or `ca` is missing, or is not a valid certificate.
     return false;

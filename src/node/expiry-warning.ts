@@ -20,10 +20,10 @@ export class ExpiryWarning {
     if (end === undefined) return;
     const remainingMs = end.expiresMs - this.#runtime.clock.wallNow();
     if (remainingMs > expiryNoticeMs(end.lifeMs)) return;
-    const what = end.isAuthority ? 'the authority of this certificate' : 'this certificate';
-    const when =
+    const certificateText = end.isAuthority ? 'the authority of this certificate' : 'this certificate';
+    const expiryText =
       remainingMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
-    const message = `${what} ${when}: ${end.isAuthority ? 'renew or replace the authority' : 'renew it'}`;
+    const message = `${certificateText} ${expiryText}: ${end.isAuthority ? 'renew or replace the authority' : 'renew it'}`;
     if (!this.#throttle.allows(`${end.expiresMs} ${message}`)) return;
     this.#runtime.logger.warn(message, { subject: end.subject, expires: new Date(end.expiresMs).toISOString() });
   }
@@ -31,14 +31,14 @@ export class ExpiryWarning {
   /** Checks immediately, and then once a minute. Returns a function that stops the checks. */
   watch(read: () => ChainEnd | undefined): () => void {
     let timer: ScheduledTask | undefined;
-    const check = (): void => {
-      const end = read();
-      this.check(end);
+    const checkExpiry = (): void => {
+      const chainEnd = read();
+      this.check(chainEnd);
       // The checks stop if there is no expiry date, as on an in-memory network, which has no real
       // certificates.
-      if (end !== undefined) timer = this.#runtime.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
+      if (chainEnd !== undefined) timer = this.#runtime.clock.schedule(CHECK_EVERY_MS, checkExpiry, { unref: true });
     };
-    check();
+    checkExpiry();
     return () => timer?.cancel();
   }
 }

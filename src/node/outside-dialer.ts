@@ -11,7 +11,7 @@ import { type ChainEnd, findChainEnd } from '../transports/certs/chain-end.ts';
 import { type Identity, loadCallerIdentity } from '../transports/certs/load-identity.ts';
 import { findSelfSigned } from '../transports/certs/self-signed.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
-import { expectSameTrust, isSameIdentity, RENEWAL_FAILED } from './certificate-renewal.ts';
+import { expectSameTrust, isSameIdentity, RENEWAL_FAILED_MESSAGE } from './certificate-renewal.ts';
 import { ExpiryWarning } from './expiry-warning.ts';
 
 export interface DialerOptions {
@@ -27,11 +27,11 @@ export interface DialerOptions {
 export class OutsideDialer {
   readonly transport: Transport;
   readonly #view: RemoteView;
-  readonly #source: Partial<ListenerIdentity> | string;
-  readonly #connection: ClientOptions;
+  readonly #identitySource: Partial<ListenerIdentity> | string;
+  readonly #connectionOptions: ClientOptions;
   readonly #baseTransport: Transport;
-  readonly #dials = new Set<AbortController>();
-  readonly #expiry: ExpiryWarning;
+  readonly #pendingDials = new Set<AbortController>();
+  readonly #expiryWarning: ExpiryWarning;
   #identity: Partial<ListenerIdentity> | undefined;
   #chainEnd: ChainEnd | undefined;
   #workerOptions: (ClientOptions & { readonly [CLUSTER_NAME]: string | undefined }) | undefined;
@@ -41,12 +41,12 @@ export class OutsideDialer {
     const { runtime } = view;
     const baseTransport = runtime.transport ?? tlsTransport();
     this.#view = view;
-    this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
+    this.#identitySource = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
     // Undefined options are removed, so that `ca: undefined` does not replace the identity's
     // authority. The client would otherwise trust the public certificate authorities.
-    this.#connection = withoutUndefined(connection);
+    this.#connectionOptions = withoutUndefined(connection);
     this.#baseTransport = baseTransport;
-    this.#expiry = new ExpiryWarning(runtime);
+    this.#expiryWarning = new ExpiryWarning(runtime);
     this.transport = {
       name: baseTransport.name,
       listen: (options) => baseTransport.listen(options),
@@ -59,21 +59,24 @@ export class OutsideDialer {
    * @throws RpcError if there is no usable identity.
    */
   async prepare(): Promise<void> {
-    await this.#load();
-    this.#expiry.check(this.#chainEnd);
+    await this.#loadIdentity();
+    this.#expiryWarning.check(this.#chainEnd);
   }
 
   /**
    * Loads the identity. If renewed files cannot be used, logs a warning and keeps the previous
    * identity.
    */
-  async #load(): Promise<void> {
-    const former = this.#identity;
+  async #loadIdentity(): Promise<void> {
+    const previousIdentity = this.#identity;
     try {
-      const identity = typeof this.#source === 'string' ? await loadCallerIdentity(this.#source) : this.#source;
-      expectComplete({ ...identity, ...this.#connection });
-      if (former && isSameIdentity(former, identity)) return;
-      if (former) expectSameTrust(former, identity);
+      const identity =
+        typeof this.#identitySource === 'string'
+          ? await loadCallerIdentity(this.#identitySource)
+          : this.#identitySource;
+      expectFullIdentity({ ...identity, ...this.#connectionOptions });
+      if (previousIdentity && isSameIdentity(previousIdentity, identity)) return;
+      if (previousIdentity) expectSameTrust(previousIdentity, identity);
       this.#identity = identity;
       this.#chainEnd = findChainEnd(this.#sharedOptions());
       this.#workerOptions = undefined;
@@ -82,8 +85,8 @@ export class OutsideDialer {
       const { message } = RpcError.from(thrown);
       // The code is changed to `FAILED_PRECONDITION`, because `INVALID_ARGUMENT` would suggest to
       // the application that the input of its call is wrong.
-      if (former === undefined) throw new RpcError('FAILED_PRECONDITION', message);
-      if (message !== this.#loggedProblem) this.#view.runtime.logger.warn(RENEWAL_FAILED, { reason: message });
+      if (previousIdentity === undefined) throw new RpcError('FAILED_PRECONDITION', message);
+      if (message !== this.#loggedProblem) this.#view.runtime.logger.warn(RENEWAL_FAILED_MESSAGE, { reason: message });
       this.#loggedProblem = message;
     }
   }
@@ -124,35 +127,39 @@ export class OutsideDialer {
    * process alive.
    */
   abortDials(): void {
-    for (const dial of this.#dials) dial.abort();
+    for (const dial of this.#pendingDials) dial.abort();
   }
 
   #sharedOptions(): ClientOptions {
-    return { ...this.#identity, ...this.#connection, whenDisconnected: 'fail' };
+    return { ...this.#identity, ...this.#connectionOptions, whenDisconnected: 'fail' };
   }
 
   async #connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection> {
-    const dial = new AbortController();
-    const removeAbortListener = signal && onAbort(signal, () => dial.abort());
-    this.#dials.add(dial);
+    const dialController = new AbortController();
+    const removeAbortListener = signal && onAbort(signal, () => dialController.abort());
+    this.#pendingDials.add(dialController);
     try {
-      const connection = await this.#baseTransport.connect(address, options, signal?.aborted ? signal : dial.signal);
+      const connection = await this.#baseTransport.connect(
+        address,
+        options,
+        signal?.aborted ? signal : dialController.signal,
+      );
       connection.unref?.();
       return connection;
     } finally {
-      this.#dials.delete(dial);
+      this.#pendingDials.delete(dialController);
       removeAbortListener?.();
     }
   }
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` */
-function expectComplete(identity: Partial<ListenerIdentity>): void {
-  const missing = (['cert', 'key', 'ca'] as const).find(
+function expectFullIdentity(identity: Partial<ListenerIdentity>): void {
+  const missingField = (['cert', 'key', 'ca'] as const).find(
     (name) => !identity[name] && (name !== 'ca' || !findSelfSigned(identity.cert)),
   );
-  if (missing === undefined) return;
+  if (missingField === undefined) return;
   const advice =
     "createPool needs a client's certificate, its key and the cluster's authority as PEM text. If they come from environment variables, check that those are set";
-  throw new RpcError('INVALID_ARGUMENT', `identity.${missing} is missing or empty. ${advice}`);
+  throw new RpcError('INVALID_ARGUMENT', `identity.${missingField} is missing or empty. ${advice}`);
 }

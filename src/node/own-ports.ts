@@ -22,9 +22,9 @@ import type { Server } from './server.ts';
  * @throws RpcError as `Server.listen`
  */
 export function listenOnOwnPort(server: Server, address: string): Promise<string> {
-  const exclusive = !server.settings.reusePort || parseAddress(address)?.port === 0;
+  const isExclusive = !server.settings.reusePort || parseAddress(address)?.port === 0;
   const advice = 'cannot share a port: leave out the option listen, or give it port 0 or another port in each process';
-  return waitWhileInUse(server, () => server.openPort(address, { exclusive }), advice);
+  return waitWhileInUse(server, () => server.openPort(address, { exclusive: isExclusive }), advice);
 }
 
 /**
@@ -46,9 +46,9 @@ export function joinUnderOwnName(server: Server, options: ClusterOptions): Promi
  */
 export async function openOwnAdminPort(server: Server, address: string): Promise<AdminPort | undefined> {
   const { clock, logger } = server.runtime;
-  const open = (): Promise<AdminPort> => server.openAdminPort({ address }, { exclusive: true });
+  const openPort = (): Promise<AdminPort> => server.openAdminPort({ address }, { exclusive: true });
   try {
-    return await open();
+    return await openPort();
   } catch (error) {
     if (!isInUse(error) || !(await isForkedWorker())) throw error;
   }
@@ -57,19 +57,20 @@ export async function openOwnAdminPort(server: Server, address: string): Promise
       'Nodes under node:cluster or PM2 cannot share it: give admin or RPCNET_ADMIN port 0, or another port in each process',
     { address },
   );
-  const retry = (): void => {
-    open().catch((error: unknown) => {
+  const retryOpen = (): void => {
+    openPort().catch((error: unknown) => {
       // The retries end when the server closes, or when the program has opened an admin port
       // itself.
-      if (isInUse(error) && server.adminAddress === undefined) clock.schedule(RETRY_MS, retry, { unref: true });
+      if (isInUse(error) && server.adminAddress === undefined)
+        clock.schedule(RETRY_INTERVAL_MS, retryOpen, { unref: true });
     });
   };
-  clock.schedule(RETRY_MS, retry, { unref: true });
+  clock.schedule(RETRY_INTERVAL_MS, retryOpen, { unref: true });
   return undefined;
 }
 
 /**
- * In a worker of `node:cluster`, repeats `attempt` for {@link WAIT_MS} while it fails with
+ * In a worker of `node:cluster`, repeats `attempt` for {@link IN_USE_WAIT_MS} while it fails with
  * `ALREADY_EXISTS`.
  */
 async function waitWhileInUse<T>(
@@ -77,17 +78,17 @@ async function waitWhileInUse<T>(
   attempt: () => Promise<T>,
   advice: string,
 ): Promise<T> {
-  const endsAt = clock.now() + WAIT_MS;
-  for (let isFirst = true; ; isFirst = false) {
+  const endsAt = clock.now() + IN_USE_WAIT_MS;
+  for (let isFirstAttempt = true; ; isFirstAttempt = false) {
     try {
       return await attempt();
     } catch (error) {
       if (!isInUse(error) || !(await isForkedWorker())) throw error;
       const reason = `${error.message}. Nodes under node:cluster or PM2 ${advice}`;
       if (clock.now() >= endsAt) throw changedError(error, { message: reason });
-      if (isFirst) logger.warn('waiting for another process to stop', { waitMs: WAIT_MS, reason });
+      if (isFirstAttempt) logger.warn('waiting for another process to stop', { waitMs: IN_USE_WAIT_MS, reason });
     }
-    await new Promise<void>((resolve) => clock.schedule(RETRY_MS, resolve));
+    await new Promise<void>((resolve) => clock.schedule(RETRY_INTERVAL_MS, resolve));
   }
 }
 
@@ -108,5 +109,5 @@ async function isForkedWorker(): Promise<boolean> {
  * How long to wait for the old process to release a port or node id. PM2 stops the old process
  * after its `listen_timeout`, which is 3 s by default and is often set to 10 s.
  */
-const WAIT_MS = 15_000;
-const RETRY_MS = 500;
+const IN_USE_WAIT_MS = 15_000;
+const RETRY_INTERVAL_MS = 500;

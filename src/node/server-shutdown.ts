@@ -51,7 +51,7 @@ export interface StoppedParts {
  */
 export class ServerShutdown {
   readonly #runtime: Runtime;
-  readonly #tasks: { readonly name: string; readonly run: () => unknown }[] = [];
+  readonly #shutdownTasks: { readonly name: string; readonly run: () => unknown }[] = [];
   #programTaskCount = 0;
   /**
    * Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs`
@@ -76,7 +76,7 @@ export class ServerShutdown {
    */
   addTask(task: () => unknown, libraryName?: string): void {
     if (libraryName === undefined) this.#programTaskCount++;
-    this.#tasks.push({ name: libraryName ?? (task?.name || `number ${this.#programTaskCount}`), run: task });
+    this.#shutdownTasks.push({ name: libraryName ?? (task?.name || `number ${this.#programTaskCount}`), run: task });
   }
 
   /**
@@ -94,21 +94,23 @@ export class ServerShutdown {
     // The `@ownerOf` keys are released first. Their listeners may need resources that the close
     // tasks shut down, and the leave message would pass the keys to other workers before their
     // state is saved.
-    const released = parts.cluster?.keys.release(graceMs);
-    if (released !== undefined) await released;
+    const keysReleased = parts.cluster?.keys.release(graceMs);
+    if (keysReleased !== undefined) await keysReleased;
     const remainingMs =
-      released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
+      keysReleased === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
     parts.handOverPort();
-    const running = new Set(this.#tasks);
-    const ended = Promise.all([...running].map((task) => this.#runTask(task.run).then(() => running.delete(task))));
-    const tasks = waitFor(ended, { clock, ms: remainingMs });
-    await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasks]);
+    const runningTasks = new Set(this.#shutdownTasks);
+    const allTasksEnded = Promise.all(
+      [...runningTasks].map((task) => this.#runTask(task.run).then(() => runningTasks.delete(task))),
+    );
+    const tasksOutcome = waitFor(allTasksEnded, { clock, ms: remainingMs });
+    await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasksOutcome]);
     await parts.drain(remainingMs);
     if (programDone !== undefined) await this.#waitForProgram(parts, programDone, endsAt);
     if (afterCalls) await afterCalls();
     await this.#runTask(() => parts.cluster?.close());
     await parts.stopThreads(endsAt);
-    if (graceMs > 0) for (const { name } of running) this.#warnOfHanging(name, graceMs);
+    if (graceMs > 0) for (const { name } of runningTasks) this.#warnOfHanging(name, graceMs);
     parts.onClosed();
     await (await parts.admin)?.close();
   }

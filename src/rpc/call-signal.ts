@@ -14,11 +14,12 @@ import { type CallOptions, NO_OPTIONS } from './channel.ts';
  * Returns the signal that cancels a call. Code that runs for every call must use this function,
  * because reading `options.signal` may create an `AbortSignal`.
  */
-export function signalOf(options: GetterOptions): AnySignal | undefined {
+export function signalOf(options: OptionsWithLazySignal): AnySignal | undefined {
   if (options.lazySignal !== undefined) return options.lazySignal;
   const hasGetter =
-    options[SOURCE] !== undefined && Object.getOwnPropertyDescriptor(options, 'signal')?.get === SIGNAL_GETTER.get;
-  return hasGetter ? options[SOURCE] : options.signal || undefined;
+    options[LAZY_SIGNAL_KEY] !== undefined &&
+    Object.getOwnPropertyDescriptor(options, 'signal')?.get === SIGNAL_GETTER.get;
+  return hasGetter ? options[LAZY_SIGNAL_KEY] : options.signal || undefined;
 }
 
 /**
@@ -27,20 +28,20 @@ export function signalOf(options: GetterOptions): AnySignal | undefined {
  * channels.
  */
 export function withSignal(
-  options: GetterOptions,
+  options: OptionsWithLazySignal,
   signal: AnySignal | undefined,
 ): { -readonly [Name in keyof CallOptions]: CallOptions[Name] } {
   // The copy starts empty because, in Node.js 20, an object literal that begins with a spread gets
   // a new V8 hidden class each time, which makes property access slow.
-  const copy: Record<string | symbol, unknown> = {};
-  if (options[SOURCE] !== undefined) {
-    for (const name in options) if (name !== 'signal') copy[name] = options[name as keyof CallOptions];
+  const copiedOptions: Record<string | symbol, unknown> = {};
+  if (options[LAZY_SIGNAL_KEY] !== undefined) {
+    for (const name in options) if (name !== 'signal') copiedOptions[name] = options[name as keyof CallOptions];
     for (const name of Object.getOwnPropertySymbols(options))
-      if (name !== SOURCE) copy[name] = Reflect.get(options, name);
-  } else if (options !== NO_OPTIONS) Object.assign(copy, options);
-  if (signal instanceof LazySignal) copy.lazySignal = signal;
-  else if (signal !== undefined) copy.signal = signal;
-  return copy;
+      if (name !== LAZY_SIGNAL_KEY) copiedOptions[name] = Reflect.get(options, name);
+  } else if (options !== NO_OPTIONS) Object.assign(copiedOptions, options);
+  if (signal instanceof LazySignal) copiedOptions.lazySignal = signal;
+  else if (signal !== undefined) copiedOptions.signal = signal;
+  return copiedOptions;
 }
 
 /**
@@ -51,7 +52,7 @@ export function addSignalGetter(
   options: CallOptions,
   source: LazySignal,
 ): CallOptions & { readonly signal: AbortSignal } {
-  Object.defineProperty(options, SOURCE, { value: source });
+  Object.defineProperty(options, LAZY_SIGNAL_KEY, { value: source });
   return Object.defineProperty(options, 'signal', SIGNAL_GETTER) as CallOptions & { readonly signal: AbortSignal };
 }
 
@@ -59,19 +60,19 @@ export function addSignalGetter(
  * The key under which options store the `LazySignal` behind their `signal` getter. A second
  * installed copy of this package has a different symbol, so it falls back to reading the getter.
  */
-const SOURCE: unique symbol = Symbol('signal');
+const LAZY_SIGNAL_KEY: unique symbol = Symbol('signal');
 
-type GetterOptions = CallOptions & { readonly [SOURCE]?: LazySignal };
+type OptionsWithLazySignal = CallOptions & { readonly [LAZY_SIGNAL_KEY]?: LazySignal };
 
 /**
  * The descriptor of the `signal` getter. All options objects share these two functions, so that V8
  * gives the objects the same hidden class.
  */
-const SIGNAL_GETTER: PropertyDescriptor & ThisType<GetterOptions> = {
+const SIGNAL_GETTER: PropertyDescriptor & ThisType<OptionsWithLazySignal> = {
   enumerable: true,
   configurable: true,
   get() {
-    return this[SOURCE]?.signal;
+    return this[LAZY_SIGNAL_KEY]?.signal;
   },
   set(value: unknown) {
     Object.defineProperty(this, 'signal', { value, writable: true, enumerable: true, configurable: true });

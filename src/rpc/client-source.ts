@@ -55,9 +55,9 @@ export interface ClientChannel extends Channel {
  * @throws RpcError `INVALID_ARGUMENT` for a node, a pool, their `workers`, an address or a promise.
  */
 export function expectChannel(channel: Channel): ClientChannel {
-  const candidate = Object(channel) as Readonly<Record<string, unknown>>;
-  const isChannel = (): boolean => typeof (candidate.unary ?? candidate.stream) === 'function';
-  const checked = (): Channel => {
+  const channelCandidate = Object(channel) as Readonly<Record<string, unknown>>;
+  const isChannel = (): boolean => typeof (channelCandidate.unary ?? channelCandidate.stream) === 'function';
+  const checkedChannel = (): Channel => {
     if (isChannel()) return channel;
     throw invalidArgument(
       'the channel of a client',
@@ -65,10 +65,14 @@ export function expectChannel(channel: Channel): ClientChannel {
       channel,
     );
   };
-  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in candidate))
-    return checked();
+  if (
+    isChannel() ||
+    typeof channel === 'string' ||
+    ['workers', 'registry', 'then'].some((name) => name in channelCandidate)
+  )
+    return checkedChannel();
   return {
-    unary: async (...args) => checked().unary(...args),
-    stream: (...args) => checked().stream(...args),
+    unary: async (...args) => checkedChannel().unary(...args),
+    stream: (...args) => checkedChannel().stream(...args),
   } as Channel;
 }

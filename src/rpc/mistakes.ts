@@ -11,16 +11,16 @@ import type { AnyMethod } from './wire/method.ts';
  * A logger for warnings. Each client and server wraps the program's logger, and `wrapped` is that
  * original logger, by which repeated warnings are recognized.
  */
-type Log = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
+type WarningLogger = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
 
 /**
  * Logs a warning only once for each logger and key, however many clients or calls repeat the
  * mistake.
  */
-export function warnOnce(logger: Log, message: string, key: string = message): void {
-  const warned = WARNED.get(logger.wrapped ?? logger) ?? new Set();
-  if (warned.has(key) || warned.size >= MAX_WARNINGS) return;
-  WARNED.set(logger.wrapped ?? logger, warned.add(key));
+export function warnOnce(logger: WarningLogger, message: string, key: string = message): void {
+  const loggedWarnings = WARNINGS_BY_LOGGER.get(logger.wrapped ?? logger) ?? new Set();
+  if (loggedWarnings.has(key) || loggedWarnings.size >= MAX_WARNINGS) return;
+  WARNINGS_BY_LOGGER.set(logger.wrapped ?? logger, loggedWarnings.add(key));
   logger.warn(message);
 }
 
@@ -29,7 +29,7 @@ export function warnOnce(logger: Log, message: string, key: string = message): v
  * uses the entry's key as the name of the option.
  */
 export function warnOfWrongTypes(
-  logger: Log,
+  logger: WarningLogger,
   type: keyof typeof TYPE_HINTS,
   options: Readonly<Record<string, unknown>>,
 ): void {
@@ -53,7 +53,7 @@ export function warnOfWrongTypes(
  * call, so it allocates nothing if the options are correct.
  */
 export function warnOfWrongCall(
-  logger: Log,
+  logger: WarningLogger,
   method: AnyMethod,
   { idempotent = false, tenant = '', metadata }: CallOptions,
 ): void {
@@ -73,7 +73,10 @@ export function warnOfWrongCall(
 /**
  * Warns of wrong types in the method options that were passed to `defineService` or `rawMethod`.
  */
-export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAttempts, timeoutMs }: AnyMethod): void {
+export function warnOfWrongMethod(
+  logger: WarningLogger,
+  { name, idempotent, safe, maxAttempts, timeoutMs }: AnyMethod,
+): void {
   warnOfWrongTypes(logger, 'boolean', { [`idempotent of ${name}`]: idempotent, [`safe of ${name}`]: safe });
   warnOfWrongTypes(logger, 'number', { [`maxAttempts of ${name}`]: maxAttempts, [`timeoutMs of ${name}`]: timeoutMs });
 }
@@ -83,13 +86,13 @@ export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAtte
  * function to which the program passed the name.
  */
 export function warnOfMisspelledService(
-  logger: Log,
+  logger: WarningLogger,
   { usedIn, service }: { usedIn: string; service: string },
   known: readonly string[],
 ): void {
-  const similar = findSimilarService(service, known);
-  if (similar !== undefined)
-    warnOnce(logger, `${usedIn} got the name "${service}", which no service has: write "${similar}"`);
+  const similarService = findSimilarService(service, known);
+  if (similarService !== undefined)
+    warnOnce(logger, `${usedIn} got the name "${service}", which no service has: write "${similarService}"`);
 }
 
 /**
@@ -107,7 +110,7 @@ const TYPE_HINTS = {
   string: 'a string',
   object: "an object, such as { name: 'value' }",
 } as const;
-const WARNED = new WeakMap<Log, Set<string>>();
+const WARNINGS_BY_LOGGER = new WeakMap<WarningLogger, Set<string>>();
 /**
  * Limits the warnings that are remembered for each logger. Their keys can contain names that come
  * from the program's own callers, so their number is otherwise unbounded.

@@ -50,14 +50,14 @@ export interface CallObserver {
  */
 export class CallObservation {
   readonly #observer: CallObserver;
-  readonly #fields: LogFields | undefined;
+  readonly #logFields: LogFields | undefined;
   readonly #startedAt: number;
   #isEnded = false;
 
   /** `fields` are logged with the outcome. */
   constructor(observer: CallObserver, fields: LogFields | undefined) {
     this.#observer = observer;
-    this.#fields = fields;
+    this.#logFields = fields;
     this.#startedAt = observer.clock.now();
     observer.meter?.begin();
   }
@@ -70,9 +70,9 @@ export class CallObservation {
     if (this.#isEnded) return;
     this.#isEnded = true;
     const { clock, meter, logger } = this.#observer;
-    const ms = (endedAt ?? clock.now()) - this.#startedAt;
-    meter?.end(ms, error);
-    logger?.debug('call ended', { ...this.#fields, ...fields, ...outcomeFields(ms, error) });
+    const durationMs = (endedAt ?? clock.now()) - this.#startedAt;
+    meter?.end(durationMs, error);
+    logger?.debug('call ended', { ...this.#logFields, ...fields, ...outcomeFields(durationMs, error) });
   }
 }
 
@@ -158,12 +158,12 @@ export class ObservedHandlerCall extends HandlerCall {
   }
 
   override onRequest(bytes: Buffer, start: number, end: number): void {
-    this.#begin();
+    this.#beginObservation();
     super.onRequest(bytes, start, end);
   }
 
   override onStarted(): void {
-    this.#begin();
+    this.#beginObservation();
     super.onStarted();
   }
 
@@ -177,19 +177,20 @@ export class ObservedHandlerCall extends HandlerCall {
     super.onFinished(error);
     if (!this.#hasBegun) return;
     const { clock, meter, logger, tap } = this.#observer;
-    const ms = clock.now() - this.#arrivedAt;
+    const durationMs = clock.now() - this.#arrivedAt;
     // A client sends CANCEL at its deadline, and that usually arrives just before the server's own
     // timer fires.
-    const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_FRACTION * (this.deadlineAt - this.#arrivedAt);
+    const isTimeout =
+      error?.code === 'CANCELLED' && durationMs >= TIMEOUT_FRACTION * (this.deadlineAt - this.#arrivedAt);
     const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : countedError(this.method, error);
-    meter?.end(ms, outcome);
+    meter?.end(durationMs, outcome);
     if (logger === undefined && !tap?.isOn) return;
-    const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, outcome) };
-    tap?.record({ atMs: clock.wallNow(), ...served });
-    logger?.debug('call served', { ...served, trace_id: traceIdOf(this.metadata) });
+    const servedCall = { method: this.method.name, from: this.peer.address, ...outcomeFields(durationMs, outcome) };
+    tap?.record({ atMs: clock.wallNow(), ...servedCall });
+    logger?.debug('call served', { ...servedCall, trace_id: traceIdOf(this.metadata) });
   }
 
-  #begin(): void {
+  #beginObservation(): void {
     this.#hasBegun = true;
     this.#observer.meter?.begin();
   }

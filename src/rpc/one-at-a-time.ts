@@ -20,22 +20,22 @@ import { setImmediate } from 'node:timers';
 export function oneAtATime(
   listener: (request: IncomingMessage, response: ServerResponse) => void,
 ): (request: IncomingMessage, response: ServerResponse) => void {
-  const queues = new WeakMap<object, { waiting: number }>();
+  const queuesBySocket = new WeakMap<object, { waiting: number }>();
   return (request, response) => {
     if (response.socket !== null) return listener(request, response);
     const { socket } = request;
-    const queue = queues.get(socket) ?? { waiting: 0 };
-    queues.set(socket, queue);
-    if (++queue.waiting > MAX_WAITING) return disconnect(socket);
+    const queue = queuesBySocket.get(socket) ?? { waiting: 0 };
+    queuesBySocket.set(socket, queue);
+    if (++queue.waiting > MAX_WAITING_REQUESTS) return disconnect(socket);
     // Captures the async context of this request. Without it, the listener would run in the context
     // of the previous request on the connection.
-    const scope = new AsyncResource('RpcHttpRequest');
+    const asyncScope = new AsyncResource('RpcHttpRequest');
     response.once('socket', () => {
       queue.waiting--;
       // The listener is deferred because Node.js is still assigning the socket to the response, and
       // so that other clients are served in between.
       setImmediate(() => {
-        if (!socket.destroyed) scope.runInAsyncScope(() => listener(request, response));
+        if (!socket.destroyed) asyncScope.runInAsyncScope(() => listener(request, response));
       });
     });
   };
@@ -58,4 +58,4 @@ function disconnect(socket: Socket): void {
   socket.destroy();
 }
 
-const MAX_WAITING = 32;
+const MAX_WAITING_REQUESTS = 32;

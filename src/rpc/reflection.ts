@@ -82,14 +82,14 @@ export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRe
   let services: readonly ServiceDescription[] = [];
   // Any client can call this method hundreds of times at once, so the response is cached, and is
   // rebuilt only when the methods have changed.
-  const handle = (): readonly ServiceDescription[] => {
+  const listServices = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
     if (methods.length !== cachedMethods.length || methods.some((method, at) => method !== cachedMethods[at]))
       services = describeServices(methods);
     cachedMethods = methods;
     return services;
   };
-  return { name: 'rpcnet.reflection', methods: [{ kind: 'unary', method: reflectionMethod, handle }] };
+  return { name: 'rpcnet.reflection', methods: [{ kind: 'unary', method: reflectionMethod, handle: listServices }] };
 }
 
 /** Returns the name of the service that a method belongs to. */
@@ -98,13 +98,13 @@ export function serviceOf(methodName: string): string {
 }
 
 function describeServices(methods: readonly AnyMethod[]): ServiceDescription[] {
-  const byService = new Map<string, AnyMethod[]>();
+  const methodsByService = new Map<string, AnyMethod[]>();
   for (const method of methods) {
     if (method.name.startsWith('rpcnet.')) continue;
     const service = serviceOf(method.name);
-    byService.set(service, [...(byService.get(service) ?? []), method]);
+    methodsByService.set(service, [...(methodsByService.get(service) ?? []), method]);
   }
-  return [...byService].map(([name, serviceMethods]) => ({
+  return [...methodsByService].map(([name, serviceMethods]) => ({
     name,
     methods: serviceMethods.map(describeMethod),
     types: Object.assign({}, ...serviceMethods.map(({ types }) => types?.named)) as Record<string, string>,
@@ -128,7 +128,7 @@ function readService(json: unknown): ServiceDescription {
   return {
     name: jsonText(json, 'name'),
     methods: jsonList(json, 'methods', readMethod),
-    types: readNamed(jsonProperty(json, 'types')),
+    types: readNamedTypes(jsonProperty(json, 'types')),
   };
 }
 
@@ -148,10 +148,10 @@ function readMethod(json: unknown): MethodDescription {
 }
 
 function readKind(kind: string): MethodKind {
-  const known = KINDS.find((candidate) => candidate === kind);
-  if (known === undefined)
-    throw new TypeError(`expected kind to be one of ${KINDS.join(', ')}, got ${JSON.stringify(kind)}`);
-  return known;
+  const knownKind = METHOD_KINDS.find((candidate) => candidate === kind);
+  if (knownKind === undefined)
+    throw new TypeError(`expected kind to be one of ${METHOD_KINDS.join(', ')}, got ${JSON.stringify(kind)}`);
+  return knownKind;
 }
 
 function readTypes(json: unknown): Pick<MethodTypes, 'request' | 'response' | 'error'> {
@@ -159,7 +159,7 @@ function readTypes(json: unknown): Pick<MethodTypes, 'request' | 'response' | 'e
   return methodTypes(jsonText(json, 'request'), jsonText(json, 'response'), error);
 }
 
-function readNamed(json: unknown): Record<string, string> {
+function readNamedTypes(json: unknown): Record<string, string> {
   if (json === undefined) return {};
   if (typeof json !== 'object' || json === null)
     throw new TypeError(`expected types to be an object, got ${typeof json}`);
@@ -174,7 +174,7 @@ function methodTypes(
   return { request, response, ...(error === undefined ? {} : { error }) };
 }
 
-const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
+const METHOD_KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
 /**
  * Lists the services and methods of a server. The server must have been created with
@@ -222,8 +222,8 @@ export async function dynamicMethod(
   name: string,
   options?: AllowUndefined<CallOptions>,
 ): Promise<MethodDescriptor<unknown, unknown>> {
-  const served = await expectChannel(channel).unary(layoutMethod, name, options);
-  if (served !== undefined) return toDynamicMethod(served);
+  const servedLayout = await expectChannel(channel).unary(layoutMethod, name, options);
+  if (servedLayout !== undefined) return toDynamicMethod(servedLayout);
   throw new RpcError(
     'UNIMPLEMENTED',
     `The server has no method ${name}: check its name, and that its service is registered`,

@@ -14,16 +14,16 @@ import type { AnyMethod } from './wire/method.ts';
  */
 export function guardNotTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
-    const run = interceptor((call: PassingCall) => {
-      const forwarded = call[FORWARDED];
-      return forwarded ? mapFailures(call, () => next(call), forwarded.add(call.method)) : next(call);
+    const runInterceptor = interceptor((call: PassingCall) => {
+      const forwardedCalls = call[FORWARDED_CALLS];
+      return forwardedCalls ? mapFailures(call, () => next(call), forwardedCalls.add(call.method)) : next(call);
     });
     return (call) => {
-      const forwarded = new ForwardedCalls(call.method);
+      const forwardedCalls = new ForwardedCalls(call.method);
       return mapFailures(
         call,
-        () => run({ ...call, [FORWARDED]: forwarded } as PassingCall),
-        forwarded.correctNotTaken,
+        () => runInterceptor({ ...call, [FORWARDED_CALLS]: forwardedCalls } as PassingCall),
+        forwardedCalls.correctNotTaken,
       );
     };
   };
@@ -33,8 +33,8 @@ export function guardNotTaken(interceptor: Interceptor): Interceptor {
  * The key under which a call carries its `ForwardedCalls` through an interceptor. Symbol properties
  * are copied by `{ ...call }`, so the value survives if the interceptor copies the call.
  */
-const FORWARDED = Symbol('forwarded');
-type PassingCall = InterceptedCall & { readonly [FORWARDED]?: ForwardedCalls };
+const FORWARDED_CALLS = Symbol('forwarded');
+type PassingCall = InterceptedCall & { readonly [FORWARDED_CALLS]?: ForwardedCalls };
 
 type MapError = (error: unknown) => unknown;
 
@@ -42,9 +42,9 @@ async function mapFailures({ method }: InterceptedCall, run: () => Promise<unkno
   try {
     const response = await run();
     if (!streamsResponses(method) || !isStream(response)) return response;
-    const mapped = response instanceof MappedErrors ? response : new MappedErrors(response);
-    mapped.maps.push(map);
-    return mapped;
+    const mappedStream = response instanceof MappedErrors ? response : new MappedErrors(response);
+    mappedStream.maps.push(map);
+    return mappedStream;
   } catch (error) {
     throw map(error);
   }
@@ -81,15 +81,15 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
 
 /** Tracks the invocations of `next` that one interceptor makes while it handles one call. */
 class ForwardedCalls {
-  readonly #name: string;
+  readonly #methodName: string;
   /** The invocations that have not been refused so far, and so may have reached a handler. */
-  #unrefused: { readonly number: number; readonly isSameMethod: boolean }[] = [];
-  #count = 0;
+  #unrefusedCalls: { readonly number: number; readonly isSameMethod: boolean }[] = [];
+  #invocationCount = 0;
   /** The most recent refusal of an invocation that called the original call's method. */
   #refusal: { readonly number: number; readonly error: RpcError } | undefined;
 
   constructor({ name }: AnyMethod) {
-    this.#name = name;
+    this.#methodName = name;
   }
 
   /**
@@ -97,11 +97,11 @@ class ForwardedCalls {
    * and returns the error unchanged.
    */
   add({ name }: AnyMethod): MapError {
-    const invocation = { number: ++this.#count, isSameMethod: name === this.#name };
-    this.#unrefused.push(invocation);
+    const invocation = { number: ++this.#invocationCount, isSameMethod: name === this.#methodName };
+    this.#unrefusedCalls.push(invocation);
     return (error) => {
       if (!isRefusal(error)) return error;
-      this.#unrefused = this.#unrefused.filter((other) => other !== invocation);
+      this.#unrefusedCalls = this.#unrefusedCalls.filter((other) => other !== invocation);
       if (invocation.isSameMethod) this.#refusal = { number: invocation.number, error };
       return error;
     };
@@ -113,8 +113,8 @@ class ForwardedCalls {
    */
   readonly correctNotTaken: MapError = (error) => {
     if (!isRefusal(error)) return error;
-    const refused = this.#refusal?.error === error ? this.#refusal.number : 0;
-    return this.#unrefused.some(({ number, isSameMethod }) => isSameMethod || number > refused)
+    const refusedCallNumber = this.#refusal?.error === error ? this.#refusal.number : 0;
+    return this.#unrefusedCalls.some(({ number, isSameMethod }) => isSameMethod || number > refusedCallNumber)
       ? asTaken(error)
       : error;
   };

@@ -9,7 +9,7 @@ import { shorten } from '../base/util/shorten.ts';
  */
 export class ThrottledLog {
   readonly #runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger };
-  readonly #byMessage = new Map<string, LogThrottle>();
+  readonly #throttlesByMessage = new Map<string, LogThrottle>();
 
   constructor(runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger }) {
     this.#runtime = runtime;
@@ -20,29 +20,30 @@ export class ThrottledLog {
    * constant text, and events with the same message and `key` count as repetitions. `fields` is
    * called only if a line is written.
    */
-  record(
+  note(
     level: 'warn' | 'error',
     message: string,
     { key, fields }: { readonly key: string; readonly fields: () => LogFields },
   ): void {
     const { clock, logger } = this.#runtime;
-    const throttle = this.#byMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
-    this.#byMessage.set(message, throttle);
-    const repeated = throttle.take(shorten(key));
-    if (repeated !== undefined) logger[level](message, { ...fields(), ...(repeated === 0 ? {} : { repeated }) });
+    const throttle = this.#throttlesByMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
+    this.#throttlesByMessage.set(message, throttle);
+    const repeatCount = throttle.take(shorten(key));
+    if (repeatCount !== undefined)
+      logger[level](message, { ...fields(), ...(repeatCount === 0 ? {} : { repeated: repeatCount }) });
   }
 }
 
 /**
  * A rate limiter for log lines that allows one line for each key in each interval. Remote peers can
- * produce any number of keys, so an interval also has at most {@link MAX_KEYS} lines in total, and
- * at most {@link MAX_KEYS_PER_SOURCE} from one source.
+ * produce any number of keys, so an interval also has at most {@link MAX_THROTTLED_KEYS} lines in
+ * total, and at most {@link MAX_KEYS_PER_SOURCE} from one source.
  */
 export class LogThrottle {
   readonly #clock: Pick<Clock, 'now'>;
   readonly #intervalMs: number;
   /** The most recent line for each combination of source and key, oldest first. */
-  readonly #lines = new Map<string, Line>();
+  readonly #loggedLines = new Map<string, LoggedLine>();
 
   constructor(clock: Pick<Clock, 'now'>, intervalMs: number = DEFAULT_INTERVAL_MS) {
     this.#clock = clock;
@@ -60,24 +61,32 @@ export class LogThrottle {
    * written.
    */
   take(key: string, source?: string): number | undefined {
-    const id = `${source} ${key}`;
+    const lineKey = `${source} ${key}`;
     const now = this.#clock.now();
-    const isRecent = (line: Line | undefined): boolean => line !== undefined && now - line.loggedAt < this.#intervalMs;
-    const previousLine = this.#lines.get(id);
+    const isRecent = (line: LoggedLine | undefined): boolean =>
+      line !== undefined && now - line.loggedAt < this.#intervalMs;
+    const previousLine = this.#loggedLines.get(lineKey);
     if (previousLine !== undefined && isRecent(previousLine)) {
       previousLine.suppressed++;
       return undefined;
     }
-    if (this.#lines.size >= MAX_KEYS && isRecent(this.#lines.values().next().value)) return undefined;
+    if (this.#loggedLines.size >= MAX_THROTTLED_KEYS && isRecent(this.#loggedLines.values().next().value))
+      return undefined;
     const recentFromSource =
-      source === undefined ? [] : [...this.#lines.values()].filter((line) => line.source === source && isRecent(line));
+      source === undefined
+        ? []
+        : [...this.#loggedLines.values()].filter((line) => line.source === source && isRecent(line));
     if (recentFromSource.length >= MAX_KEYS_PER_SOURCE) return undefined;
-    keepRecent(this.#lines, { key: id, value: { loggedAt: now, source, suppressed: 0 }, limit: MAX_KEYS });
+    keepRecent(this.#loggedLines, {
+      key: lineKey,
+      value: { loggedAt: now, source, suppressed: 0 },
+      limit: MAX_THROTTLED_KEYS,
+    });
     return previousLine?.suppressed ?? 0;
   }
 }
 
-interface Line {
+interface LoggedLine {
   readonly loggedAt: number;
   readonly source: string | undefined;
   suppressed: number;
@@ -85,5 +94,5 @@ interface Line {
 
 const LOG_INTERVAL_MS = 60_000;
 const DEFAULT_INTERVAL_MS = 600_000;
-const MAX_KEYS = 100;
+const MAX_THROTTLED_KEYS = 100;
 const MAX_KEYS_PER_SOURCE = 10;

@@ -32,20 +32,20 @@ export class FakeClock implements Clock {
    * removing it is cheap.
    */
   readonly #timers: FakeTimer[] = [];
-  #afterInput: (() => void)[] = [];
-  #now: number;
-  #wallOffset: number;
+  #afterInputTasks: (() => void)[] = [];
+  #nowMs: number;
+  #wallOffsetMs: number;
   #nextSequence = 0;
-  #advancing = false;
+  #isAdvancing = false;
 
   constructor(options: AllowUndefined<FakeClockOptions> = {}) {
-    this.#now = options.nowMs ?? 0;
-    this.#wallOffset = (options.wallMs ?? DEFAULT_WALL_MS) - this.#now;
+    this.#nowMs = options.nowMs ?? 0;
+    this.#wallOffsetMs = (options.wallMs ?? DEFAULT_WALL_MS) - this.#nowMs;
   }
 
   /** The number of timers and `afterInput` tasks that have not run yet. */
   get pending(): number {
-    return this.#timers.length + this.#afterInput.length;
+    return this.#timers.length + this.#afterInputTasks.length;
   }
 
   /**
@@ -53,30 +53,30 @@ export class FakeClock implements Clock {
    * timers that were set with `unref`.
    */
   get pendingReferenced(): number {
-    return this.#timers.filter((timer) => !timer.unref).length + this.#afterInput.length;
+    return this.#timers.filter((timer) => !timer.unref).length + this.#afterInputTasks.length;
   }
 
   /** The time at which the next timer or task is due, or undefined if none is pending. */
   get nextDueAt(): number | undefined {
-    return this.#afterInput.length > 0 ? this.#now : this.#timers.at(-1)?.dueAt;
+    return this.#afterInputTasks.length > 0 ? this.#nowMs : this.#timers.at(-1)?.dueAt;
   }
 
   now(): number {
-    return this.#now;
+    return this.#nowMs;
   }
 
   wallNow(): number {
-    return this.#now + this.#wallOffset;
+    return this.#nowMs + this.#wallOffsetMs;
   }
 
   /** Sets the wall clock forwards or backwards. Timers and {@link now} are not affected. */
   setWall(wallMs: number): void {
-    this.#wallOffset = wallMs - this.#now;
+    this.#wallOffsetMs = wallMs - this.#nowMs;
   }
 
   schedule(delayMs: number, task: () => void, options?: { readonly unref?: boolean }): ScheduledTask {
     if (Number.isNaN(delayMs)) throw new RangeError('Expected delayMs to be a number, got NaN');
-    const timer = new FakeTimer(this.#now + Math.max(0, delayMs), task, {
+    const timer = new FakeTimer(this.#nowMs + Math.max(0, delayMs), task, {
       sequence: this.#nextSequence++,
       unref: options?.unref === true,
       onCancel: (cancelled) => this.#remove(cancelled),
@@ -86,7 +86,7 @@ export class FakeClock implements Clock {
   }
 
   afterInput(task: () => void): void {
-    this.#afterInput.push(task);
+    this.#afterInputTasks.push(task);
   }
 
   /**
@@ -99,20 +99,20 @@ export class FakeClock implements Clock {
   advance(ms: number): void {
     if (!(ms >= 0 && ms < Number.POSITIVE_INFINITY))
       throw new RangeError(`Expected ms to be a number of at least 0, got ${ms}`);
-    if (this.#advancing) throw new Error('advance() was called from a task that it runs; set a timer instead');
-    const target = this.#now + ms;
-    this.#advancing = true;
+    if (this.#isAdvancing) throw new Error('advance() was called from a task that it runs; set a timer instead');
+    const targetMs = this.#nowMs + ms;
+    this.#isAdvancing = true;
     try {
       let iterationsAtSameTime = 0;
-      for (let before = this.#now; this.#runIteration(target); before = this.#now) {
-        iterationsAtSameTime = this.#now === before ? iterationsAtSameTime + 1 : 0;
+      for (let previousNowMs = this.#nowMs; this.#runIteration(targetMs); previousNowMs = this.#nowMs) {
+        iterationsAtSameTime = this.#nowMs === previousNowMs ? iterationsAtSameTime + 1 : 0;
         if (iterationsAtSameTime > MAX_ITERATIONS_AT_SAME_TIME)
-          throw new Error(`Time stands still at ${this.#now} ms: a task sets itself again without delay`);
+          throw new Error(`Time stands still at ${this.#nowMs} ms: a task sets itself again without delay`);
       }
     } finally {
-      this.#advancing = false;
+      this.#isAdvancing = false;
     }
-    this.#now = target;
+    this.#nowMs = targetMs;
   }
 
   /**
@@ -120,17 +120,17 @@ export class FakeClock implements Clock {
    * `afterInput` tasks. Returns false if nothing is due up to the time `target`.
    */
   #runIteration(target: number): boolean {
-    const next = this.#timers.at(-1);
-    const hasTimer = next !== undefined && next.dueAt <= target;
-    if (!hasTimer && this.#afterInput.length === 0) return false;
-    if (hasTimer && (this.#afterInput.length === 0 || next.dueAt <= this.#now))
-      this.#runTimers(Math.max(this.#now, next.dueAt));
+    const nextTimer = this.#timers.at(-1);
+    const hasTimer = nextTimer !== undefined && nextTimer.dueAt <= target;
+    if (!hasTimer && this.#afterInputTasks.length === 0) return false;
+    if (hasTimer && (this.#afterInputTasks.length === 0 || nextTimer.dueAt <= this.#nowMs))
+      this.#runTimers(Math.max(this.#nowMs, nextTimer.dueAt));
     this.#runAfterInput();
     return true;
   }
 
   #runTimers(now: number): void {
-    this.#now = now;
+    this.#nowMs = now;
     const firstOfNextIteration = this.#nextSequence;
     for (;;) {
       const timer = this.#timers.at(-1);
@@ -141,13 +141,13 @@ export class FakeClock implements Clock {
   }
 
   #runAfterInput(): void {
-    const tasks = this.#afterInput;
-    this.#afterInput = [];
+    const tasks = this.#afterInputTasks;
+    this.#afterInputTasks = [];
     for (let task = tasks.shift(); task !== undefined; task = tasks.shift()) {
       try {
         task();
       } catch (error) {
-        this.#afterInput.unshift(...tasks);
+        this.#afterInputTasks.unshift(...tasks);
         throw error;
       }
     }
@@ -209,10 +209,10 @@ export function seededRandom(seed: number): Random {
   return {
     next() {
       state = (state + 0x6d2b79f5) >>> 0;
-      let mixed = state;
-      mixed = Math.imul(mixed ^ (mixed >>> 15), mixed | 1);
-      mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-      return ((mixed ^ (mixed >>> 14)) >>> 0) / 0x1_0000_0000;
+      let mixedBits = state;
+      mixedBits = Math.imul(mixedBits ^ (mixedBits >>> 15), mixedBits | 1);
+      mixedBits ^= mixedBits + Math.imul(mixedBits ^ (mixedBits >>> 7), mixedBits | 61);
+      return ((mixedBits ^ (mixedBits >>> 14)) >>> 0) / 0x1_0000_0000;
     },
   };
 }

@@ -40,17 +40,17 @@ export class TestNetwork {
    */
   readonly logs: string[] = [];
   readonly #random: Random;
-  readonly #memory: MemoryNetwork;
+  readonly #memoryNetwork: MemoryNetwork;
   /**
    * The running processes of each host, by host name. A host keeps its entry after it was killed.
    */
-  readonly #running = new Map<string, TestHost[]>();
+  readonly #processesByHost = new Map<string, TestHost[]>();
 
   /** @throws RpcError `INVALID_ARGUMENT` if one of the network conditions is out of range. */
   constructor(options: AllowUndefined<TestNetworkOptions> = {}) {
     const { seed = 1, ...conditions } = withoutUndefined(options);
     this.#random = seededRandom(seed);
-    this.#memory = createMemoryNetwork({ clock: this.clock, random: this.#random, latencyMs: 1, ...conditions });
+    this.#memoryNetwork = createMemoryNetwork({ clock: this.clock, random: this.#random, latencyMs: 1, ...conditions });
   }
 
   /**
@@ -58,7 +58,7 @@ export class TestNetwork {
    * seeds of a cluster. A host name without a record resolves to itself.
    */
   get names(): MemoryNames {
-    return this.#memory.names;
+    return this.#memoryNetwork.names;
   }
 
   /**
@@ -77,12 +77,12 @@ export class TestNetwork {
     const host = new TestHost(name, {
       clock: this.clock,
       random: this.#random,
-      transport: this.#memory.transport({ host: name, certificate: certificate as PeerCertificate }),
-      datagrams: this.#memory.datagrams({ host: name }),
-      whenAwake: (task) => this.#memory.hosts.whenAwake(address, task, 'timer'),
+      transport: this.#memoryNetwork.transport({ host: name, certificate: certificate as PeerCertificate }),
+      datagrams: this.#memoryNetwork.datagrams({ host: name }),
+      whenAwake: (task) => this.#memoryNetwork.hosts.whenAwake(address, task, 'timer'),
       log: (line) => void this.logs.push(`${name} ${line.trimEnd()}`),
     });
-    this.#running.set(name, [...(this.#running.get(name) ?? []), host]);
+    this.#processesByHost.set(name, [...(this.#processesByHost.get(name) ?? []), host]);
     return host;
   }
 
@@ -97,11 +97,11 @@ export class TestNetwork {
       isSettled = true;
     };
     promise.then(onSettled, onSettled);
-    const end = this.clock.now() + limitMs;
-    for (await settle(); !isSettled; await settle()) {
-      if (this.clock.now() >= end)
+    const deadlineMs = this.clock.now() + limitMs;
+    for (await yieldToEventLoop(); !isSettled; await yieldToEventLoop()) {
+      if (this.clock.now() >= deadlineMs)
         throw new Error(`The promise is still pending after ${limitMs} ms on the test network's clock`);
-      this.#step(end);
+      this.#stepClock(deadlineMs);
     }
     return promise;
   }
@@ -111,8 +111,8 @@ export class TestNetwork {
    * host.
    */
   async advance(ms: number): Promise<void> {
-    const end = this.clock.now() + ms;
-    for (await settle(); this.clock.now() < end; await settle()) this.#step(end);
+    const endMs = this.clock.now() + ms;
+    for (await yieldToEventLoop(); this.clock.now() < endMs; await yieldToEventLoop()) this.#stepClock(endMs);
   }
 
   /**
@@ -120,7 +120,7 @@ export class TestNetwork {
    * on.
    */
   setConditions(conditions: AllowUndefined<MemoryConditions>): void {
-    this.#memory.setConditions(withoutUndefined(conditions));
+    this.#memoryNetwork.setConditions(withoutUndefined(conditions));
   }
 
   /**
@@ -129,12 +129,12 @@ export class TestNetwork {
    * another cut.
    */
   partition(left: readonly string[], right: readonly string[]): void {
-    this.#memory.partition(left, right);
+    this.#memoryNetwork.partition(left, right);
   }
 
   /** Ends all partitions. Frozen hosts stay frozen. */
   heal(): void {
-    this.#memory.heal();
+    this.#memoryNetwork.heal();
   }
 
   /**
@@ -143,8 +143,8 @@ export class TestNetwork {
    * again to restart the host.
    */
   crash(name: string): void {
-    for (const host of this.#running.get(name)?.splice(0) ?? []) host.kill();
-    this.#memory.crash(name);
+    for (const host of this.#processesByHost.get(name)?.splice(0) ?? []) host.kill();
+    this.#memoryNetwork.crash(name);
   }
 
   /**
@@ -155,7 +155,7 @@ export class TestNetwork {
    */
   kill(name: string): void {
     for (const host of this.#processesOf(name).splice(0)) host.kill();
-    this.#memory.hosts.kill(name);
+    this.#memoryNetwork.hosts.kill(name);
   }
 
   /**
@@ -164,7 +164,7 @@ export class TestNetwork {
    * @throws RangeError for a host that was never started.
    */
   freeze(name: string): void {
-    if (this.#processesOf(name).length > 0) this.#memory.hosts.freeze(name);
+    if (this.#processesOf(name).length > 0) this.#memoryNetwork.hosts.freeze(name);
   }
 
   /**
@@ -173,24 +173,24 @@ export class TestNetwork {
    * @throws RangeError for a host that was never started.
    */
   thaw(name: string): void {
-    if (this.#processesOf(name).length > 0) this.#memory.hosts.thaw(name);
+    if (this.#processesOf(name).length > 0) this.#memoryNetwork.hosts.thaw(name);
   }
 
   #processesOf(name: string): TestHost[] {
-    const processes = this.#running.get(name);
+    const processes = this.#processesByHost.get(name);
     if (processes !== undefined) return processes;
-    const known = [...this.#running.keys()].join(', ') || 'it has none';
-    throw new RangeError(`Expected a host of this network (${known}), got ${JSON.stringify(name)}`);
+    const knownHostNames = [...this.#processesByHost.keys()].join(', ') || 'it has none';
+    throw new RangeError(`Expected a host of this network (${knownHostNames}), got ${JSON.stringify(name)}`);
   }
 
   /** Advances the clock to the next timer on any host, but not beyond the time `end`. */
-  #step(end: number): void {
+  #stepClock(end: number): void {
     const now = this.clock.now();
     this.clock.advance(Math.max(0, Math.min(this.clock.nextDueAt ?? end, end) - now));
   }
 }
 
-interface HostParts {
+interface HostDependencies {
   readonly clock: Clock;
   readonly random: Random;
   readonly transport: Transport;
@@ -223,13 +223,13 @@ export class TestHost implements Runtime {
   readonly datagrams: DatagramNetwork;
   /** @internal */
   readonly nextTick = (task: () => void): void => nextTick(this.#whileAlive(task));
-  readonly #parts: HostParts;
+  readonly #dependencies: HostDependencies;
   #isKilled = false;
 
   /** @internal */
-  constructor(host: string, parts: HostParts) {
+  constructor(host: string, parts: HostDependencies) {
     const { clock, transport, datagrams } = parts;
-    this.#parts = parts;
+    this.#dependencies = parts;
     this.random = parts.random;
     this.clock = {
       now: () => clock.now(),
@@ -243,13 +243,14 @@ export class TestHost implements Runtime {
     this.transport = {
       ...transport,
       listen: (options) =>
-        this.#hangIfKilled(() => transport.listen({ ...options, address: onHost(host, options.address) })),
+        this.#hangIfKilled(() => transport.listen({ ...options, address: replaceLocalHost(host, options.address) })),
       connect: (address, options, signal) =>
-        this.#hangIfKilled(() => transport.connect(onHost(host, address), options, signal)),
+        this.#hangIfKilled(() => transport.connect(replaceLocalHost(host, address), options, signal)),
     };
     this.datagrams = {
       ...datagrams,
-      bind: (address, onMessage) => this.#hangIfKilled(() => datagrams.bind(onHost(host, address), onMessage)),
+      bind: (address, onMessage) =>
+        this.#hangIfKilled(() => datagrams.bind(replaceLocalHost(host, address), onMessage)),
     };
   }
 
@@ -262,8 +263,8 @@ export class TestHost implements Runtime {
     // A timer that becomes due while the host is frozen has already fired on the shared clock, and
     // its task is held until the thaw. This flag lets `cancel` still prevent the task from running.
     let isCancelled = false;
-    const run = this.#whileAlive(() => isCancelled || task());
-    const timer = this.#parts.clock.schedule(delayMs, run, options);
+    const runUnlessCancelled = this.#whileAlive(() => isCancelled || task());
+    const timer = this.#dependencies.clock.schedule(delayMs, runUnlessCancelled, options);
     return {
       cancel: () => {
         isCancelled = true;
@@ -273,7 +274,7 @@ export class TestHost implements Runtime {
   }
 
   #whileAlive(task: () => void): () => void {
-    return () => this.#parts.whenAwake(() => this.#isKilled || task());
+    return () => this.#dependencies.whenAwake(() => this.#isKilled || task());
   }
 
   #hangIfKilled<T>(begin: () => Promise<T>): Promise<T> {
@@ -287,7 +288,7 @@ const NO_TASK: ScheduledTask = { cancel: () => undefined };
  * Replaces a loopback or wildcard address with the host's name, because each simulated host has a
  * loopback interface of its own.
  */
-function onHost(host: string, address: string): string {
+function replaceLocalHost(host: string, address: string): string {
   return address.replace(/^(?:0\.0\.0\.0|127\.0\.0\.1|localhost|\[::1?\])(?=:\d+$)/, host);
 }
 
@@ -295,7 +296,7 @@ function onHost(host: string, address: string): string {
  * Waits for three iterations of the real event loop, so that pending promise chains can finish,
  * along with any work that they defer to the next iteration.
  */
-function settle(): Promise<void> {
+function yieldToEventLoop(): Promise<void> {
   // Use a single promise for all three iterations. This function runs at every step of the clock,
   // and each promise is costly because node:test tracks it.
   return new Promise((resolve) => setImmediate(() => setImmediate(() => setImmediate(resolve))));

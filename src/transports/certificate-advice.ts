@@ -13,10 +13,10 @@ export function wrongPurpose(role: 'client' | 'server'): string {
  * names that the certificate does have, if they are known.
  */
 export function missingName(serverName: string, names?: string): string {
-  const kind = /^[\d.]+$|:/.test(serverName) ? 'IP' : 'DNS';
+  const altNameType = /^[\d.]+$|:/.test(serverName) ? 'IP' : 'DNS';
   const problem = names === undefined ? 'a common name does not count' : `it has ${names}`;
   return (
     `the server's certificate is not valid for "${serverName}" (${problem}); set serverName to a subject alternative name that it has, ` +
-    `or issue it with: openssl req -addext subjectAltName=${kind}:${serverName} …`
+    `or issue it with: openssl req -addext subjectAltName=${altNameType}:${serverName} …`
   );
 }

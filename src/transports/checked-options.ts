@@ -51,7 +51,7 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
     );
   if (key === undefined) throw invalidArgument('key', 'the PEM private key of the certificate', key);
   checkKeyPair({ cert, key, certName: 'cert', keyName: 'key' });
-  const checked = {
+  const checkedOptions = {
     alpn: options.alpn,
     cert: toPemBuffer(cert),
     key: toPemBuffer(key),
@@ -59,9 +59,9 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
     maxConnections,
     idleTimeoutMs,
   };
-  if (clientAuth === 'none') return checked;
+  if (clientAuth === 'none') return checkedOptions;
   if (clientAuth === 'request' && ca === undefined && findSelfSigned(cert))
-    return { ...checked, clientAuth: 'recognize', ca: checked.cert };
+    return { ...checkedOptions, clientAuth: 'recognize', ca: checkedOptions.cert };
   if (ca === undefined)
     throw invalidArgument(
       'ca',
@@ -69,7 +69,7 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
       ca,
     );
   parseCertificates(ca, 'ca');
-  return { ...checked, ca: toPemBuffer(ca) };
+  return { ...checkedOptions, ca: toPemBuffer(ca) };
 }
 
 /**
@@ -82,7 +82,7 @@ export function withIdentity<T extends CheckedListenOptions>(options: T, identit
   const { cert, key, ca = options.ca } = identity;
   const { clientAuth } = options;
   const isOwnAuthority = clientAuth === 'recognize';
-  const checked = checkListenOptions({
+  const checkedOptions = checkListenOptions({
     ...options,
     cert,
     key,
@@ -90,12 +90,12 @@ export function withIdentity<T extends CheckedListenOptions>(options: T, identit
     ...(ca === undefined ? {} : { ca }),
   });
   try {
-    createSecureContext({ cert: checked.cert, key: checked.key });
+    createSecureContext({ cert: checkedOptions.cert, key: checkedOptions.key });
   } catch (cause) {
     const reason = isError(cause) ? cause.message : String(cause);
     throw new RpcError('INVALID_ARGUMENT', `TLS cannot use the new certificate: ${reason}`, { cause });
   }
-  return { ...options, ...checked, clientAuth, ...(isOwnAuthority ? { ca: checked.cert } : {}) };
+  return { ...options, ...checkedOptions, clientAuth, ...(isOwnAuthority ? { ca: checkedOptions.cert } : {}) };
 }
 
 /**
@@ -130,11 +130,11 @@ export function checkConnectOptions(options: ConnectOptions, identities: Checked
 
 /** Parses `host:port`. @throws RpcError `INVALID_ARGUMENT` */
 export function expectAddress(address: string, minPort: 0 | 1): HostPort {
-  const parsed = parseAddress(address);
-  if (parsed === undefined || parsed.port < minPort) {
+  const parsedAddress = parseAddress(address);
+  if (parsedAddress === undefined || parsedAddress.port < minPort) {
     throw invalidArgument('address', `host:port with a port from ${minPort} to 65535 ([host]:port for IPv6)`, address);
   }
-  return parsed;
+  return parsedAddress;
 }
 
 /** A connection is closed when nothing arrives for this long. */
@@ -166,13 +166,13 @@ type PemIdentity = Pick<ConnectOptions, 'ca' | 'cert' | 'key'>;
  * because parsing the certificates and the key takes longer than a handshake.
  */
 export class CheckedIdentities {
-  readonly #cache = new Map<string, CheckedIdentity>();
+  readonly #identityCache = new Map<string, CheckedIdentity>();
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the part that is wrong. */
   check(pem: PemIdentity): CheckedIdentity {
     const key = identityKey(pem);
-    const value = this.#cache.get(key) ?? checkIdentity(pem);
-    keepRecent(this.#cache, { key, value, limit: MAX_CACHED_IDENTITIES });
+    const value = this.#identityCache.get(key) ?? checkIdentity(pem);
+    keepRecent(this.#identityCache, { key, value, limit: MAX_CACHED_IDENTITIES });
     return value;
   }
 }
@@ -180,9 +180,9 @@ export class CheckedIdentities {
 /** Returns a hash of an identity's `ca`, `cert` and `key`, for use as a cache key. */
 export function identityKey({ ca, cert, key }: PemIdentity): string {
   const hash = createHash('sha256');
-  for (const part of [ca, cert, key]) {
-    const text = part === undefined ? undefined : rawText(part);
-    hash.update(text === undefined ? '-' : `${text.length}:${text}`);
+  for (const pem of [ca, cert, key]) {
+    const pemContents = pem === undefined ? undefined : rawText(pem);
+    hash.update(pemContents === undefined ? '-' : `${pemContents.length}:${pemContents}`);
   }
   return hash.digest('base64');
 }
@@ -201,11 +201,15 @@ function checkIdentity({ ca, cert, key }: PemIdentity): CheckedIdentity {
     if (key === undefined) throw invalidArgument('key', 'the PEM private key of the given certificate', key);
     checkKeyPair({ cert, key, certName: 'cert', keyName: 'key' });
   }
-  const trust = describeTrust(ca);
+  const trustDescription = describeTrust(ca);
   const ownCertificate = ca === undefined ? findSelfSigned(cert) : undefined;
-  const trusted = ownCertificate === undefined ? ca : [ownCertificate, ...systemAuthorities()].join('\n');
-  const presented = cert === undefined || key === undefined ? {} : { cert: toPemBuffer(cert), key: toPemBuffer(key) };
-  return { identity: { ...presented, ...(trusted === undefined ? {} : { ca: toPemBuffer(trusted) }) }, trust };
+  const trustedPem = ownCertificate === undefined ? ca : [ownCertificate, ...systemAuthorities()].join('\n');
+  const ownCredentials =
+    cert === undefined || key === undefined ? {} : { cert: toPemBuffer(cert), key: toPemBuffer(key) };
+  return {
+    identity: { ...ownCredentials, ...(trustedPem === undefined ? {} : { ca: toPemBuffer(trustedPem) }) },
+    trust: trustDescription,
+  };
 }
 
 function describeTrust(ca: Pem | undefined): string {
@@ -274,15 +278,15 @@ export function portInUse({ address, protocol }: BindTarget, cause: unknown): Rp
  * side that closes does this, so that both sides see the same text.
  */
 export function cutCloseReason(reason: string): string {
-  const bytes = Buffer.from(reason);
-  if (bytes.length <= MAX_REASON_BYTES) return reason;
-  let end = MAX_REASON_BYTES;
-  while (isContinuation(bytes[end])) end -= 1;
-  return bytes.toString('utf8', 0, end);
+  const reasonBytes = Buffer.from(reason);
+  if (reasonBytes.length <= MAX_REASON_BYTES) return reason;
+  let cutOffset = MAX_REASON_BYTES;
+  while (isUtf8Continuation(reasonBytes[cutOffset])) cutOffset -= 1;
+  return reasonBytes.toString('utf8', 0, cutOffset);
 }
 
 /** Every byte of a UTF-8 character but the first begins with the bits 10. */
-function isContinuation(byte: number | undefined): boolean {
+function isUtf8Continuation(byte: number | undefined): boolean {
   return byte !== undefined && (byte & 0xc0) === 0x80;
 }
 

@@ -30,28 +30,34 @@ export interface HostDial<T> {
 export async function connectToHost<T extends Connection>(dial: HostDial<T>): Promise<T> {
   const { address, timeoutMs, signal, hint } = dial;
   const { host, port } = expectAddress(address, 1);
-  const abort = new AbortController();
+  const abortController = new AbortController();
   const errors: RpcError[] = [];
   let isResolved = false;
-  const race = async (): Promise<T> => {
+  const raceAddresses = async (): Promise<T> => {
     const ips = (await resolveHost(host)).filter((ip) => !dial.excluded?.includes(formatAddress(ip, port)));
     isResolved = true;
-    abort.signal.throwIfAborted();
+    abortController.signal.throwIfAborted();
     if (ips.length === 0) throw new RpcError('UNAVAILABLE', `${host} has no further address`, { notTaken: true });
     const attempts = ips.map((ip) => (attemptSignal: AbortSignal) => dial.connect(ip, port, attemptSignal));
-    const discard = (late: T): void => late.close(0, 'another address answered first');
+    const closeLateConnection = (late: T): void => late.close(0, 'another address answered first');
     // With many addresses, shorten the delay so that all attempts start within the first half of
     // the timeout.
     const staggerMs = Math.min(STAGGER_MS, timeoutMs / 2 / ips.length);
-    return raceStaggered(attempts, { staggerMs, maxAtOnce: MAX_AT_ONCE, signal: abort.signal, discard, errors });
+    return raceStaggered(attempts, {
+      staggerMs,
+      maxAtOnce: MAX_AT_ONCE,
+      signal: abortController.signal,
+      discard: closeLateConnection,
+      errors,
+    });
   };
-  const connection = signal?.aborted ? undefined : race();
-  const outcome = await waitFor(connection, { clock: TIMERS, ms: timeoutMs, signal });
+  const connection = signal?.aborted ? undefined : raceAddresses();
+  const outcome = await waitFor(connection, { clock: TIMER_CLOCK, ms: timeoutMs, signal });
   if (outcome === 'done' && connection !== undefined) return connection;
   // A specific error from one address, such as a refused certificate, is more useful than the
   // timeout.
   const specificError = errors.find((error) => error.code !== 'UNAVAILABLE');
-  abort.abort();
+  abortController.abort();
   // An attempt may have succeeded at the moment of the timeout or abort, so close its connection.
   connection?.then((late) => late.close(0, 'the client gave up connecting'), ignore);
   if (outcome === 'aborted')
@@ -63,7 +69,7 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
 }
 
 /** The timers of Node.js, for {@link waitFor}. */
-export const TIMERS: WaitLimits['clock'] = {
+export const TIMER_CLOCK: WaitLimits['clock'] = {
   schedule: (ms, task) => {
     const timer = setTimeout(task, ms);
     return { cancel: () => clearTimeout(timer) };
@@ -115,17 +121,17 @@ export async function raceStaggered<T>(attempts: readonly Attempt<T>[], options:
 }
 
 class Race<T> {
-  readonly #untried: Attempt<T>[];
+  readonly #untriedAttempts: Attempt<T>[];
   readonly #options: RaceOptions<T>;
   readonly #outcome = new Deferred<T>();
   readonly #errors: RpcError[];
   /** The attempts under way, oldest first. */
-  readonly #running = new Set<AbortController>();
+  readonly #runningAttempts = new Set<AbortController>();
   #staggerTimer: NodeJS.Timeout | undefined;
   #isSettled = false;
 
   constructor(attempts: readonly Attempt<T>[], options: RaceOptions<T>) {
-    this.#untried = [...attempts];
+    this.#untriedAttempts = [...attempts];
     this.#options = options;
     this.#errors = options.errors ?? [];
   }
@@ -133,7 +139,7 @@ class Race<T> {
   async run(): Promise<T> {
     const { signal } = this.#options;
     const onAbort = (): void => {
-      this.#untried.length = 0;
+      this.#untriedAttempts.length = 0;
       this.#abortAll(signal?.reason);
     };
     signal?.addEventListener('abort', onAbort);
@@ -148,28 +154,31 @@ class Race<T> {
   }
 
   #abortAll(reason?: unknown): void {
-    for (const attempt of this.#running) attempt.abort(reason);
+    for (const attempt of this.#runningAttempts) attempt.abort(reason);
   }
 
   #startNext(): void {
     clearTimeout(this.#staggerTimer);
-    const attempt = this.#untried.shift();
+    const attempt = this.#untriedAttempts.shift();
     if (attempt === undefined || this.#isSettled) return;
-    if (this.#untried.length > 0)
+    if (this.#untriedAttempts.length > 0)
       this.#staggerTimer = setTimeout(() => this.#startAfterInput(), this.#options.staggerMs);
-    const [oldest] = this.#running;
-    if (oldest !== undefined && this.#running.size >= (this.#options.maxAtOnce ?? Number.POSITIVE_INFINITY)) {
-      this.#running.delete(oldest);
-      oldest.abort();
+    const [oldestAttempt] = this.#runningAttempts;
+    if (
+      oldestAttempt !== undefined &&
+      this.#runningAttempts.size >= (this.#options.maxAtOnce ?? Number.POSITIVE_INFINITY)
+    ) {
+      this.#runningAttempts.delete(oldestAttempt);
+      oldestAttempt.abort();
     }
-    const abort = new AbortController();
-    this.#running.add(abort);
+    const abortController = new AbortController();
+    this.#runningAttempts.add(abortController);
     // If the race was aborted before it began, the first attempt still starts, with an aborted
     // signal, so that the race fails with that attempt's own error for an abort.
-    if (this.#options.signal?.aborted) abort.abort(this.#options.signal.reason);
-    attempt(abort.signal).then(
-      (value) => this.#onSuccess(value, abort),
-      (error: unknown) => this.#onFailure(error, abort),
+    if (this.#options.signal?.aborted) abortController.abort(this.#options.signal.reason);
+    attempt(abortController.signal).then(
+      (value) => this.#onSuccess(value, abortController),
+      (error: unknown) => this.#onFailure(error, abortController),
     );
   }
 
@@ -178,29 +187,29 @@ class Race<T> {
    * the timer can fire although the response to the previous attempt is already waiting.
    */
   #startAfterInput(): void {
-    const { length } = this.#untried;
+    const { length } = this.#untriedAttempts;
     setImmediate(() => {
-      if (this.#untried.length === length) this.#startNext();
+      if (this.#untriedAttempts.length === length) this.#startNext();
     });
   }
 
   #onSuccess(value: T, attempt: AbortController): void {
-    this.#running.delete(attempt);
+    this.#runningAttempts.delete(attempt);
     if (this.#isSettled) return this.#options.discard(value);
     this.#isSettled = true;
     this.#outcome.resolve(value);
   }
 
   #onFailure(error: unknown, attempt: AbortController): void {
-    this.#running.delete(attempt);
+    this.#runningAttempts.delete(attempt);
     if (this.#isSettled) return;
     // Ignore the failure of an attempt that was aborted only to let a newer one start.
     if (attempt.signal.aborted && !this.#options.signal?.aborted) return;
-    const known = error instanceof RpcError ? error : unknownFailure(error);
-    this.#errors.push(known);
-    if (this.#options.isFinal?.(known)) return this.#fail(known);
-    if (this.#untried.length > 0) this.#startNext();
-    else if (this.#running.size === 0) this.#fail((this.#options.combine ?? mostSpecificError)(this.#errors));
+    const rpcError = error instanceof RpcError ? error : unknownFailure(error);
+    this.#errors.push(rpcError);
+    if (this.#options.isFinal?.(rpcError)) return this.#fail(rpcError);
+    if (this.#untriedAttempts.length > 0) this.#startNext();
+    else if (this.#runningAttempts.size === 0) this.#fail((this.#options.combine ?? mostSpecificError)(this.#errors));
   }
 
   #fail(error: RpcError): void {

@@ -26,8 +26,8 @@ export function systemNames(options: SystemNamesOptions = {}): NameResolver {
 
 class SystemNames implements NameResolver {
   readonly #options: SystemNamesOptions;
-  readonly #pending = new Map<string, Promise<readonly string[]>>();
-  readonly #queue = new LookupQueue();
+  readonly #pendingLookups = new Map<string, Promise<readonly string[]>>();
+  readonly #lookupQueue = new LookupQueue();
 
   constructor(options: SystemNamesOptions) {
     this.#options = options;
@@ -35,11 +35,11 @@ class SystemNames implements NameResolver {
 
   addresses(host: string): Promise<readonly string[]> {
     if (isIP(host) !== 0) return Promise.resolve([host]);
-    let result = this.#pending.get(host);
+    let result = this.#pendingLookups.get(host);
     if (result === undefined) {
       const { lookup: find = lookupAll } = this.#options;
-      result = this.#queue.run(() => findAddresses(host, find)).finally(() => this.#pending.delete(host));
-      this.#pending.set(host, result);
+      result = this.#lookupQueue.run(() => findAddresses(host, find)).finally(() => this.#pendingLookups.delete(host));
+      this.#pendingLookups.set(host, result);
     }
     return result;
   }
@@ -47,11 +47,11 @@ class SystemNames implements NameResolver {
   async services(name: string): Promise<readonly ServiceRecord[]> {
     const { resolveSrv = querySrv } = this.#options;
     try {
-      const found = await resolveSrv(name);
+      const srvRecords = await resolveSrv(name);
       // A single target "." means that there is no such service (RFC 2782).
-      const records = found.filter((record) => record.name !== '' && record.name !== '.');
-      if (records.length === 0) throw noRecord(name, 'SRV', undefined);
-      return records.map(({ name: host, port, priority, weight }) => ({ host, port, priority, weight }));
+      const usableRecords = srvRecords.filter((record) => record.name !== '' && record.name !== '.');
+      if (usableRecords.length === 0) throw noRecordError(name, 'SRV', undefined);
+      return usableRecords.map(({ name: host, port, priority, weight }) => ({ host, port, priority, weight }));
     } catch (cause) {
       throw nameError(name, 'SRV', cause);
     }
@@ -65,32 +65,32 @@ class SystemNames implements NameResolver {
  * do not starve the older entries.
  */
 export class LookupQueue {
-  readonly #waiting: Deferred<void>[] = [];
-  #running = 0;
+  readonly #waitingLookups: Deferred<void>[] = [];
+  #runningCount = 0;
   #finishedCount = 0;
 
   /** How many lookups are queued. */
   get length(): number {
-    return this.#waiting.length;
+    return this.#waitingLookups.length;
   }
 
   async run<T>(find: () => Promise<T>): Promise<T> {
-    this.#running++;
-    if (this.#running > MAX_RUNNING) {
+    this.#runningCount++;
+    if (this.#runningCount > MAX_RUNNING_LOOKUPS) {
       const mayStart = new Deferred<void>();
-      this.#waiting.push(mayStart);
+      this.#waitingLookups.push(mayStart);
       await mayStart.promise;
     }
     try {
       return await find();
     } finally {
-      this.#running--;
-      (this.#finishedCount++ % 2 === 0 ? this.#waiting.pop() : this.#waiting.shift())?.resolve();
+      this.#runningCount--;
+      (this.#finishedCount++ % 2 === 0 ? this.#waitingLookups.pop() : this.#waitingLookups.shift())?.resolve();
     }
   }
 }
 
-const MAX_RUNNING = 2;
+const MAX_RUNNING_LOOKUPS = 2;
 
 /**
  * Returns the IP addresses of a host, IPv4 first. `localhost` can also resolve to `::1`, but
@@ -100,8 +100,11 @@ const MAX_RUNNING = 2;
  */
 export async function resolveHost(host: string): Promise<readonly [string, ...string[]]> {
   if (isIP(host) !== 0) return [host];
-  const found = await findAddresses(host, lookupAll);
-  return [...found.filter((ip) => isIP(ip) === 4), ...found.filter((ip) => isIP(ip) === 6)] as [string, ...string[]];
+  const addresses = await findAddresses(host, lookupAll);
+  return [...addresses.filter((ip) => isIP(ip) === 4), ...addresses.filter((ip) => isIP(ip) === 6)] as [
+    string,
+    ...string[],
+  ];
 }
 
 async function findAddresses(
@@ -109,17 +112,17 @@ async function findAddresses(
   find: (host: string) => Promise<readonly string[]>,
 ): Promise<readonly string[]> {
   try {
-    const found = await find(host);
-    if (found.length === 0) throw noRecord(host, 'address', undefined);
-    return [...new Set(found)];
+    const foundAddresses = await find(host);
+    if (foundAddresses.length === 0) throw noRecordError(host, 'address', undefined);
+    return [...new Set(foundAddresses)];
   } catch (cause) {
     throw nameError(host, 'address', cause);
   }
 }
 
 async function lookupAll(host: string): Promise<readonly string[]> {
-  const found = await lookup(host, { all: true, verbatim: true });
-  return found.map(({ address }) => address);
+  const lookupResults = await lookup(host, { all: true, verbatim: true });
+  return lookupResults.map(({ address }) => address);
 }
 
 function querySrv(name: string): ReturnType<Resolver['resolveSrv']> {
@@ -133,7 +136,7 @@ function querySrv(name: string): ReturnType<Resolver['resolveSrv']> {
 function nameError(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unknown): RpcError {
   if (cause instanceof RpcError) return cause;
   const code = codeOf(cause);
-  if (code !== undefined && NO_RECORD.has(code)) return noRecord(name, record, cause);
+  if (code !== undefined && NO_RECORD_CODES.has(code)) return noRecordError(name, record, cause);
   const reason = code ?? (isError(cause) ? cause.message : String(cause));
   return new RpcError(
     'UNAVAILABLE',
@@ -145,12 +148,12 @@ function nameError(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unkn
   );
 }
 
-function noRecord(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unknown): RpcError {
+function noRecordError(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unknown): RpcError {
   const code = codeOf(cause);
-  const reason = code === undefined ? '' : ` (${code})`;
+  const codeSuffix = code === undefined ? '' : ` (${code})`;
   return new RpcError(
     'UNAVAILABLE',
-    `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${reason}: ${LOOKUP_ADVICE[record]}`,
+    `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${codeSuffix}: ${LOOKUP_ADVICE[record]}`,
     {
       notTaken: true,
       ...(cause === undefined ? {} : { cause }),
@@ -170,4 +173,4 @@ const LOOKUP_ADVICE = {
  * The error codes that mean that the name does not exist or has no record of the requested kind.
  * Any other error may be temporary.
  */
-const NO_RECORD: ReadonlySet<string> = new Set(['ENOTFOUND', 'ENODATA', 'EAI_NONAME', 'EAI_NODATA']);
+const NO_RECORD_CODES: ReadonlySet<string> = new Set(['ENOTFOUND', 'ENODATA', 'EAI_NONAME', 'EAI_NODATA']);

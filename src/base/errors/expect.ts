@@ -39,14 +39,14 @@ export function expectNames(path: string, value: unknown, known: object): assert
       'INVALID_ARGUMENT',
       `Expected ${path || 'the options'} to be an object, got a promise: await it first`,
     );
-  for (const [key, given] of Object.entries(value)) {
+  for (const [key, propertyValue] of Object.entries(value)) {
     const name = path === '' ? key : `${path}.${key}`;
     if (!Object.hasOwn(known, key))
       throw new RpcError(
         'INVALID_ARGUMENT',
         `Unknown option \`${name}\`. Known options: ${Object.keys(known).join(', ')}`,
       );
-    if (given === null) throw invalidArgument(name, 'omitted or to have a value', given);
+    if (propertyValue === null) throw invalidArgument(name, 'omitted or to have a value', propertyValue);
   }
 }
 

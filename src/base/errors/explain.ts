@@ -6,7 +6,7 @@ import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
  * clients contain whole requests, including credentials. Never throws.
  */
 export function explain(thrown: unknown): string {
-  return linesOf(thrown, new Set()).join('\n');
+  return errorLines(thrown, new Set()).join('\n');
 }
 
 /**
@@ -15,7 +15,11 @@ export function explain(thrown: unknown): string {
  */
 export function failedWorkerOf(thrown: unknown): string | undefined {
   try {
-    for (let error = thrown, depth = 0; isError(error) && depth < MAX_ERRORS; error = error.cause, depth++)
+    for (
+      let error = thrown, causeDepth = 0;
+      isError(error) && causeDepth < MAX_EXPLAINED_ERRORS;
+      error = error.cause, causeDepth++
+    )
       if (error instanceof RpcError && error.attempts.length > 0) return error.attempts.at(-1)?.worker;
   } catch {
     // The error has a getter that throws, so the log names no worker.
@@ -23,21 +27,21 @@ export function failedWorkerOf(thrown: unknown): string | undefined {
   return undefined;
 }
 
-function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
+function errorLines(thrown: unknown, seen: Set<unknown>): string[] {
   if (typeof thrown !== 'object' || thrown === null) return [textOf(thrown)];
-  if (seen.has(thrown) || seen.size >= MAX_ERRORS) return ['…'];
+  if (seen.has(thrown) || seen.size >= MAX_EXPLAINED_ERRORS) return ['…'];
   seen.add(thrown);
   try {
     const { code, cause, errors, stack } = thrown as Record<string, unknown>;
     const indentedLines = (label: string, error: unknown): string[] =>
-      linesOf(error, seen).map((line, i) => `  ${i === 0 ? `${label}: ` : ''}${line}`);
+      errorLines(error, seen).map((line, i) => `  ${i === 0 ? `${label}: ` : ''}${line}`);
     return [
-      ...(typeof stack === 'string' ? stack.split('\n') : [fieldsOf(thrown)]),
+      ...(typeof stack === 'string' ? stack.split('\n') : [formatErrorFields(thrown)]),
       ...(typeof stack === 'string' && (typeof code === 'string' || typeof code === 'number')
         ? [`  code: ${code}`]
         : []),
       ...(Array.isArray(errors)
-        ? errors.slice(0, MAX_ERRORS).flatMap((error, index) => indentedLines(`errors[${index}]`, error))
+        ? errors.slice(0, MAX_EXPLAINED_ERRORS).flatMap((error, index) => indentedLines(`errors[${index}]`, error))
         : []),
       ...(cause === undefined ? [] : indentedLines('cause', cause)),
     ];
@@ -50,21 +54,21 @@ function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
 /**
  * Formats a thrown object that has no stack. Shows its properties, and one level of nested objects.
  */
-function fieldsOf(value: object, isNested = false): string {
+function formatErrorFields(value: object, isNested = false): string {
   const formatField = (field: unknown): string =>
     typeof field === 'object' && field !== null
       ? isNested
         ? '…'
-        : fieldsOf(field, true)
+        : formatErrorFields(field, true)
       : textOf(field).slice(0, MAX_FIELD_LENGTH);
   const fields = Object.entries(value).filter(([name]) => name !== 'cause' && name !== 'errors');
   if (fields.length === 0) return textOf(value);
   return `{ ${fields
-    .slice(0, MAX_FIELDS)
+    .slice(0, MAX_PRINTED_FIELDS)
     .map(([name, field]) => `${name}: ${formatField(field)}`)
     .join(', ')} }`;
 }
 
-const MAX_ERRORS = 10;
-const MAX_FIELDS = 20;
+const MAX_EXPLAINED_ERRORS = 10;
+const MAX_PRINTED_FIELDS = 20;
 const MAX_FIELD_LENGTH = 500;

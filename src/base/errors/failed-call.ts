@@ -48,6 +48,6 @@ export function propagatedError(thrown: unknown, method: string): RpcError {
  */
 export function unsharedError(error: RpcError): RpcError {
   if (error.constructor !== RpcError && Object.isExtensible(error)) return callOutcome(error);
-  const copy = withoutStack(() => changedError(error, {}));
-  return callOutcome(Object.assign(copy, error));
+  const errorCopy = withoutStack(() => changedError(error, {}));
+  return callOutcome(Object.assign(errorCopy, error));
 }

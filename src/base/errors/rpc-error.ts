@@ -5,7 +5,7 @@ import { ERROR_CODES, type ErrorCode } from './codes.ts';
  * The symbol that identifies an `RpcError`. It is registered globally, so that `instanceof` works
  * across several copies of the package in one process.
  */
-const BRAND = Symbol.for('rpcnet.RpcError');
+const RPC_ERROR_BRAND = Symbol.for('rpcnet.RpcError');
 
 /** The optional parts of an {@link RpcError}, in addition to its code and message. */
 export interface RpcErrorOptions {
@@ -100,11 +100,11 @@ export class RpcError extends Error {
   static override [Symbol.hasInstance](value: unknown): boolean {
     // biome-ignore lint/complexity/noThisInStatic: `this` is the derived class when `instanceof` is used with one, and those are compared the usual way
     if (RpcError !== this) return Function.prototype[Symbol.hasInstance].call(this, value);
-    return typeof value === 'object' && value !== null && BRAND in value;
+    return typeof value === 'object' && value !== null && RPC_ERROR_BRAND in value;
   }
 
   static {
-    Object.defineProperty(RpcError.prototype, BRAND, { value: true });
+    Object.defineProperty(RpcError.prototype, RPC_ERROR_BRAND, { value: true });
   }
 }
 
@@ -113,14 +113,14 @@ export class RpcError extends Error {
  * all calls on one connection may share the same error object.
  */
 export function changedError(error: RpcError, changes: RpcErrorOptions & { readonly message?: string }): RpcError {
-  const changed = new RpcError(error.code, changes.message ?? error.message, {
+  const errorCopy = new RpcError(error.code, changes.message ?? error.message, {
     cause: error.cause,
     ...error,
     ...changes,
   });
-  if (!changed.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(changed);
-  if (isFromShutdown(error)) SHUTDOWN_ERRORS.add(changed);
-  return changed;
+  if (!errorCopy.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(errorCopy);
+  if (isFromShutdown(error)) SHUTDOWN_ERRORS.add(errorCopy);
+  return errorCopy;
 }
 
 /**
@@ -137,13 +137,16 @@ export function isFromNoHandler(error: RpcError): boolean {
  * accepted the call. The client receives the error with `notTaken` set, so it can send the call to
  * another server even if the method is not idempotent.
  */
-export function relayRefusal(message: string, options: RpcErrorOptions & { readonly retryAfterMs: number }): RpcError {
+export function createRelayRefusal(
+  message: string,
+  options: RpcErrorOptions & { readonly retryAfterMs: number },
+): RpcError {
   const error = peerError('UNAVAILABLE', message, { ...options, notTaken: true });
   RELAY_REFUSALS.add(error);
   return error;
 }
 
-/** Whether an error was created by {@link relayRefusal}. */
+/** Whether an error was created by {@link createRelayRefusal}. */
 export function isRelayRefusal(error: RpcError): boolean {
   return RELAY_REFUSALS.has(error);
 }

@@ -9,8 +9,8 @@
 export function hasKeyText(text: string): boolean {
   if (PEM_OR_JWK.test(text)) return true;
   return base64Runs(text, 40).some((run) => {
-    const decoded = Buffer.from(run, 'base64').toString('latin1');
-    return PEM_OR_JWK.test(decoded) || DER_KEY.test(decoded);
+    const decodedText = Buffer.from(run, 'base64').toString('latin1');
+    return PEM_OR_JWK.test(decodedText) || DER_KEY_PATTERN.test(decodedText);
   });
 }
 
@@ -19,7 +19,9 @@ export function hasKeyText(text: string): boolean {
  * path.
  */
 export function mayBeSecret(path: string): boolean {
-  return hasKeyText(path) || BINARY.test(path) || (!hasFileExtension(path) && TOKEN.test(path));
+  return (
+    hasKeyText(path) || BINARY_TEXT_PATTERN.test(path) || (!hasFileExtension(path) && SECRET_TOKEN_PATTERN.test(path))
+  );
 }
 
 /**
@@ -36,13 +38,16 @@ export function hasFileExtension(path: string): boolean {
  * secret.
  */
 export function withoutKeys(message: string, args: readonly string[]): string {
-  const first = args.findIndex(hasKeyText);
-  if (first === -1) return message;
-  const lines = args.slice(first).flatMap((arg) => base64Runs(arg, 12));
+  const firstKeyIndex = args.findIndex(hasKeyText);
+  if (firstKeyIndex === -1) return message;
+  const keyLines = args.slice(firstKeyIndex).flatMap((arg) => base64Runs(arg, 12));
   // A key that was mistaken for a path may appear in the message with repeated slashes collapsed,
   // so also remove the pieces between its slashes.
-  const parts = [...lines, ...lines.flatMap((line) => line.split('/').filter(({ length }) => length >= 12))];
-  return parts.reduce((text, part) => text.replaceAll(part, '…'), message);
+  const keyFragments = [
+    ...keyLines,
+    ...keyLines.flatMap((line) => line.split('/').filter(({ length }) => length >= 12)),
+  ];
+  return keyFragments.reduce((text, part) => text.replaceAll(part, '…'), message);
 }
 
 function base64Runs(text: string, minLength: number): string[] {
@@ -55,6 +60,6 @@ const PEM_OR_JWK = /-----(?:BEGIN|END)|PRIVATE KEY-----|"kty"/u;
  * version number. This covers PKCS#1, PKCS#8, SEC 1 and PKCS#12.
  */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: DER is binary.
-const DER_KEY = /^0(?:[^\x81\x82]|\x81.|\x82..)\x02\x01[\x00\x01\x03]/su;
-const BINARY = /[\p{Cc}\ufffd]/u;
-const TOKEN = /^sk-|[A-Za-z\d+]{24}|^[\w+/-]{20,}=+$|^[\w-]{32,}$/u;
+const DER_KEY_PATTERN = /^0(?:[^\x81\x82]|\x81.|\x82..)\x02\x01[\x00\x01\x03]/su;
+const BINARY_TEXT_PATTERN = /[\p{Cc}\ufffd]/u;
+const SECRET_TOKEN_PATTERN = /^sk-|[A-Za-z\d+]{24}|^[\w+/-]{20,}=+$|^[\w-]{32,}$/u;

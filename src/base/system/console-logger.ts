@@ -40,20 +40,20 @@ export interface ConsoleLoggerOptions {
  */
 export function createConsoleLogger(options: ConsoleLoggerOptions = {}): Logger {
   const { level, format } = options;
-  if (level !== undefined && !isLogLevel(level)) throw invalidArgument('level', LEVELS_TEXT, level);
-  if (format !== undefined && !isLogFormat(format)) throw invalidArgument('format', FORMATS_TEXT, format);
+  if (level !== undefined && !isLogLevel(level)) throw invalidArgument('level', LOG_LEVELS_TEXT, level);
+  if (format !== undefined && !isLogFormat(format)) throw invalidArgument('format', LOG_FORMATS_TEXT, format);
   return new ConsoleLogger(options);
 }
 
 class ConsoleLogger implements Logger {
-  readonly #write: (line: string) => void;
+  readonly #writeOutput: (line: string) => void;
   readonly #clock: Pick<Clock, 'wallNow'>;
   readonly #options: ConsoleLoggerOptions;
   #settings: { readonly level: LogLevel; readonly format: LogFormat } | undefined;
 
   constructor(options: ConsoleLoggerOptions) {
     this.#options = options;
-    this.#write = options.write ?? writeToStandardError;
+    this.#writeOutput = options.write ?? writeToStandardError;
     this.#clock = options.clock ?? systemClock;
   }
 
@@ -93,11 +93,11 @@ class ConsoleLogger implements Logger {
         format: format ?? (isLogFormat(formatText) ? formatText : 'text'),
       };
       if (level === undefined && levelText !== undefined && !isLogLevel(levelText))
-        this.#writeLine('warn', `RPCNET_LOG is not a log level, using "warn"; set it to ${LEVELS_TEXT}`, {
+        this.#writeLine('warn', `RPCNET_LOG is not a log level, using "warn"; set it to ${LOG_LEVELS_TEXT}`, {
           RPCNET_LOG: levelText,
         });
       if (format === undefined && formatText !== undefined && !isLogFormat(formatText))
-        this.#writeLine('warn', `RPCNET_LOG_FORMAT is unknown, using "text"; set it to ${FORMATS_TEXT}`, {
+        this.#writeLine('warn', `RPCNET_LOG_FORMAT is unknown, using "text"; set it to ${LOG_FORMATS_TEXT}`, {
           RPCNET_LOG_FORMAT: formatText,
         });
     }
@@ -105,9 +105,10 @@ class ConsoleLogger implements Logger {
   }
 
   #writeLine(level: LogLevel, message: string, fields: LogFields | undefined): void {
-    const time = new Date(this.#clock.wallNow()).toISOString();
-    if (this.#settings?.format === 'json') this.#write(`${JSON.stringify({ time, level, message, ...fields })}\n`);
-    else this.#write(`${time} ${level} ${escapeControls(message)}${formatFields(fields)}\n`);
+    const isoTime = new Date(this.#clock.wallNow()).toISOString();
+    if (this.#settings?.format === 'json')
+      this.#writeOutput(`${JSON.stringify({ time: isoTime, level, message, ...fields })}\n`);
+    else this.#writeOutput(`${isoTime} ${level} ${escapeControls(message)}${formatFields(fields)}\n`);
   }
 }
 
@@ -118,19 +119,19 @@ class ConsoleLogger implements Logger {
  */
 function writeToStandardError(line: string): void {
   process.stderr.write(line, (error) => {
-    if (error) process.stderr.off('error', ignore).once('error', ignore);
+    if (error) process.stderr.off('error', doNothing).once('error', doNothing);
   });
 }
 
-function ignore(): void {}
+function doNothing(): void {}
 
 function formatFields(fields: LogFields | undefined): string {
-  let text = '';
+  let fieldsText = '';
   for (const [key, value] of Object.entries(fields ?? {})) {
     if (value === undefined) continue;
-    text += ` ${key}=${typeof value === 'string' ? formatText(value) : value}`;
+    fieldsText += ` ${key}=${typeof value === 'string' ? formatText(value) : value}`;
   }
-  return text;
+  return fieldsText;
 }
 
 /**
@@ -162,8 +163,8 @@ function isLogFormat(value: string | undefined): value is LogFormat {
 
 const LEVEL_RANKS: Readonly<Record<LogLevel, number>> = { debug: 0, info: 1, warn: 2, error: 3, silent: 4 };
 
-const FORMATS_TEXT = 'text or json';
-const LEVELS_TEXT = 'error, warn, info, debug or silent';
+const LOG_FORMATS_TEXT = 'text or json';
+const LOG_LEVELS_TEXT = 'error, warn, info, debug or silent';
 
 /** The default logger. Shared, so that an invalid `RPCNET_LOG` is reported once per process. */
 export const systemLogger: Logger = createConsoleLogger();

@@ -21,9 +21,9 @@ import { systemClock } from './system-clock.ts';
 export class ProcessShutdown {
   readonly #process: ProcessLike;
   readonly #clock: Clock;
-  readonly #tasks = new Map<CloseTask, () => CallState>();
+  readonly #closeTasks = new Map<CloseTask, () => CallState>();
   readonly #leaveSenders = new Set<() => void>();
-  readonly #serving = { server: new Set<symbol>(), gateway: new Set<symbol>() };
+  readonly #servingTokens = { server: new Set<symbol>(), gateway: new Set<symbol>() };
   readonly #programDone = new Deferred<void>();
   #shutdown: Shutdown | undefined;
 
@@ -37,14 +37,14 @@ export class ProcessShutdown {
    * program's outgoing calls. Returns a function that removes the registration.
    */
   add(close: CloseTask, calls: () => CallState = () => 'possible'): () => void {
-    const isUnused = (): boolean => this.#tasks.size === 0 && this.#shutdown === undefined;
+    const isUnused = (): boolean => this.#closeTasks.size === 0 && this.#shutdown === undefined;
     // Node.js removes a `once` listener when it runs. This listener is prepended so that it runs
     // first, while the application's `once` listeners can still be counted.
-    if (isUnused()) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
-    this.#tasks.set(close, calls);
+    if (isUnused()) for (const signal of SHUTDOWN_SIGNALS) this.#process.prependListener(signal, this.#onSignal);
+    this.#closeTasks.set(close, calls);
     return () => {
-      this.#tasks.delete(close);
-      if (isUnused()) for (const signal of SIGNALS) this.#process.off(signal, this.#onSignal);
+      this.#closeTasks.delete(close);
+      if (isUnused()) for (const signal of SHUTDOWN_SIGNALS) this.#process.off(signal, this.#onSignal);
     };
   }
 
@@ -53,9 +53,9 @@ export class ProcessShutdown {
    * to stop such a program, so its exit status stays 0. Returns a function that removes the record.
    */
   noteServing(kind: 'server' | 'gateway'): () => void {
-    const token = Symbol(kind);
-    this.#serving[kind].add(token);
-    return () => void this.#serving[kind].delete(token);
+    const servingToken = Symbol(kind);
+    this.#servingTokens[kind].add(servingToken);
+    return () => void this.#servingTokens[kind].delete(servingToken);
   }
 
   /**
@@ -73,53 +73,56 @@ export class ProcessShutdown {
   }
 
   readonly #sendLeaveMessages = (): void => {
-    if (this.#serving.gateway.size === 0) for (const sendLeave of this.#leaveSenders) sendLeave();
+    if (this.#servingTokens.gateway.size === 0) for (const sendLeave of this.#leaveSenders) sendLeave();
   };
 
   readonly #onSignal = (signal: NodeJS.Signals): void => {
     const shutdown = this.#shutdown;
     const hasProgramListener = this.#process.listenerCount(signal) > 1 + countPassiveListeners(this.#process);
-    if (shutdown === undefined) return this.#begin(signal, hasProgramListener);
-    const isLate = this.#clock.now() - shutdown.stateSince > SAME_SIGNAL_MS;
-    const isEcho = shutdown.expectsEcho && !isLate;
+    if (shutdown === undefined) return this.#beginShutdown(signal, hasProgramListener);
+    const isLateSignal = this.#clock.now() - shutdown.stateSince > SAME_SIGNAL_MS;
+    const isEchoedSignal = shutdown.expectsEcho && !isLateSignal;
     shutdown.expectsEcho = false;
-    if (isEcho) return;
+    if (isEchoedSignal) return;
     // Vite, NestJS and other frameworks remove their listener and send the signal again when their
     // own shutdown is complete. Another library may still be listening at that point, so a late
     // SIGTERM also counts as sent again.
-    const isSentAgain = (signal === shutdown.signal && !hasProgramListener) || (signal === 'SIGTERM' && isLate);
-    if (shutdown.state === 'waiting' && isSentAgain) void this.#end(shutdown);
-    else if (isLate) this.#process.exit(exitStatusFor(signal));
+    const isSentAgain = (signal === shutdown.signal && !hasProgramListener) || (signal === 'SIGTERM' && isLateSignal);
+    if (shutdown.state === 'waiting' && isSentAgain) void this.#finishShutdown(shutdown);
+    else if (isLateSignal) this.#process.exit(exitStatusFor(signal));
   };
 
-  #begin(signal: NodeJS.Signals, hasProgramListener: boolean): void {
+  #beginShutdown(signal: NodeJS.Signals, hasProgramListener: boolean): void {
     const stateSince = this.#clock.now();
     // Read this before the close tasks start, because they remove the records of servers and
     // gateways.
-    const isServing = this.#serving.server.size + this.#serving.gateway.size > 0;
+    const isServing = this.#servingTokens.server.size + this.#servingTokens.gateway.size > 0;
     const listensOnce = this.#process.rawListeners(signal).some((listener) => 'listener' in listener);
     const expectsEcho = listensOnce && this.#process.env.npm_execpath !== undefined;
-    const tasks = [...this.#tasks];
-    const closed = Promise.all(
-      tasks.map(([close]) => close(hasProgramListener ? this.#programDone.promise : undefined)),
+    const closeTasks = [...this.#closeTasks];
+    const allClosed = Promise.all(
+      closeTasks.map(([close]) => close(hasProgramListener ? this.#programDone.promise : undefined)),
     );
-    const isInterrupted = (): boolean => !isServing && tasks.some(([, calls]) => calls() !== 'none');
-    const shutdown: Shutdown = { signal, stateSince, isInterrupted, closed, expectsEcho, state: 'waiting' };
+    const isInterrupted = (): boolean => !isServing && closeTasks.some(([, calls]) => calls() !== 'none');
+    const shutdown: Shutdown = { signal, stateSince, isInterrupted, closed: allClosed, expectsEcho, state: 'waiting' };
     this.#shutdown = shutdown;
     // Set the exit status in an `exit` listener too. A script whose calls are refused may reach its
     // end, or call `process.exit(0)`, before the close tasks have finished.
     this.#process.prependListener('exit', () => {
-      if (shutdown.state === 'ending' || tasks.some(([, calls]) => calls() === 'lost')) this.#setExitStatus(shutdown);
+      if (shutdown.state === 'ending' || closeTasks.some(([, calls]) => calls() === 'lost'))
+        this.#setExitStatus(shutdown);
     });
-    void closed.then(() => this.#clock.schedule(PROGRAM_SHUTDOWN_MS, () => this.#exit(shutdown), { unref: true }));
+    void allClosed.then(() =>
+      this.#clock.schedule(PROGRAM_SHUTDOWN_MS, () => this.#exitProcess(shutdown), { unref: true }),
+    );
     // The application may have sent itself the signal just before it ran out of work. Wait for one
     // more event-loop iteration, so that this signal is still delivered.
     if (hasProgramListener)
       this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
-    else void this.#end(shutdown);
+    else void this.#finishShutdown(shutdown);
   }
 
-  async #end(shutdown: Shutdown): Promise<void> {
+  async #finishShutdown(shutdown: Shutdown): Promise<void> {
     shutdown.state = 'ending';
     shutdown.stateSince = this.#clock.now();
     this.#process.prependListener('uncaughtExceptionMonitor', this.#ignoreCancelledCall);
@@ -130,7 +133,7 @@ export class ProcessShutdown {
     await Promise.allSettled(
       listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))),
     );
-    this.#exit(shutdown);
+    this.#exitProcess(shutdown);
   }
 
   /**
@@ -148,7 +151,7 @@ export class ProcessShutdown {
     if (isCancelledCall && this.#shutdown?.isInterrupted()) this.#process.once('uncaughtException', () => undefined);
   };
 
-  #exit(shutdown: Shutdown): void {
+  #exitProcess(shutdown: Shutdown): void {
     this.#setExitStatus(shutdown);
     this.#process.exit();
   }
@@ -223,7 +226,7 @@ function exitStatusFor(signal: NodeJS.Signals): number {
  * finished.
  */
 const PROGRAM_SHUTDOWN_MS = 30_000;
-const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
+const SHUTDOWN_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
 /**
  * Signals that arrive within this time count as one. On Ctrl+C, the terminal signals every process

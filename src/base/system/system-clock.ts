@@ -30,14 +30,14 @@ class SystemTimer implements ScheduledTask {
     this.#task = task;
     this.#dueAt = performance.now() + delayMs;
     this.#unref = unref;
-    this.#arm(delayMs);
+    this.#armTimeout(delayMs);
   }
 
   cancel(): void {
     clearTimeout(this.#timeout);
   }
 
-  #arm(remainingMs: number): void {
+  #armTimeout(remainingMs: number): void {
     this.#timeout = setTimeout(() => this.#onTimeout(), Math.min(Math.ceil(remainingMs), MAX_TIMEOUT_MS));
     if (this.#unref) this.#timeout.unref();
   }
@@ -46,7 +46,7 @@ class SystemTimer implements ScheduledTask {
     // setTimeout can run up to 1 ms early, because it counts whole milliseconds of the event loop's
     // cached time.
     const remainingMs = this.#dueAt - performance.now();
-    if (remainingMs > 0) this.#arm(remainingMs);
+    if (remainingMs > 0) this.#armTimeout(remainingMs);
     else this.#task();
   }
 }

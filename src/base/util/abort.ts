@@ -13,14 +13,14 @@ export type AnySignal = AbortSignal | LazySignal;
  */
 export function onAbort(signal: AnySignal, task: () => void): () => void {
   if (signal instanceof LazySignal) return signal.add(task);
-  const owner = (signal as OwnedSignal)[OWNER];
-  if (owner !== undefined) return owner.add(task);
-  let group = groups.get(signal);
-  if (group === undefined) {
-    group = new AbortGroup();
-    groups.set(signal, group);
+  const owningSignal = (signal as OwnedSignal)[OWNING_SIGNAL];
+  if (owningSignal !== undefined) return owningSignal.add(task);
+  let abortGroup = groupsBySignal.get(signal);
+  if (abortGroup === undefined) {
+    abortGroup = new AbortGroup();
+    groupsBySignal.set(signal, abortGroup);
   }
-  return group.add(signal, task);
+  return abortGroup.add(signal, task);
 }
 
 /**
@@ -34,12 +34,12 @@ export function onAbort(signal: AnySignal, task: () => void): () => void {
  */
 export class LazySignal {
   #isAborted = false;
-  #reason: unknown = undefined;
-  #tasks: Set<() => void> | undefined;
+  #abortReason: unknown = undefined;
+  #abortTasks: Set<() => void> | undefined;
   #holdCount = 0;
   #controller: AbortController | undefined;
-  #scope: ListenerScope | undefined;
-  #parent: AnySignal | undefined;
+  #listenerScope: ListenerScope | undefined;
+  #parentSignal: AnySignal | undefined;
   #removeParentListener: (() => void) | undefined;
   readonly #hooks: LazySignalHooks | undefined;
 
@@ -48,23 +48,24 @@ export class LazySignal {
    * programs can pass null for "no signal", as `fetch` allows.
    */
   constructor(parent?: AnySignal | null, hooks?: LazySignalHooks) {
-    this.#parent = parent || undefined;
+    this.#parentSignal = parent || undefined;
     this.#hooks = hooks;
   }
 
   get aborted(): boolean {
-    return this.#isAborted || this.#parent?.aborted === true;
+    return this.#isAborted || this.#parentSignal?.aborted === true;
   }
 
   get reason(): unknown {
-    return this.#isAborted ? this.#reason : this.#parent?.reason;
+    return this.#isAborted ? this.#abortReason : this.#parentSignal?.reason;
   }
 
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
-      this.#scope = this.#hooks?.createScope?.();
-      if (this.#parent !== undefined) Object.defineProperty(this.#controller.signal, OWNER, { value: this });
+      this.#listenerScope = this.#hooks?.createScope?.();
+      if (this.#parentSignal !== undefined)
+        Object.defineProperty(this.#controller.signal, OWNING_SIGNAL, { value: this });
       if (this.aborted) this.#controller.abort(this.reason);
     }
     return this.#controller.signal;
@@ -73,16 +74,16 @@ export class LazySignal {
   /** Runs `task` once when this signal aborts. Returns a function that unregisters the task. */
   add(task: () => void): () => void {
     // Each registration gets its own wrapper, so that the same task can be registered twice.
-    const entry = (): void => task();
-    this.#tasks ??= new Set();
-    this.#tasks.add(entry);
+    const taskWrapper = (): void => task();
+    this.#abortTasks ??= new Set();
+    this.#abortTasks.add(taskWrapper);
     // The parent may have aborted while this signal was not listening to it. The caller may then
     // have checked the real `AbortSignal` and found it not aborted, so deliver the abort in a
     // microtask.
-    if (this.#parent?.aborted) void Promise.resolve().then(() => this.abort());
+    if (this.#parentSignal?.aborted) void Promise.resolve().then(() => this.abort());
     else this.#followParent();
     return () => {
-      this.#tasks?.delete(entry);
+      this.#abortTasks?.delete(taskWrapper);
       this.#unfollowIfUnused();
     };
   }
@@ -93,7 +94,7 @@ export class LazySignal {
    */
   hold(): void {
     this.#holdCount++;
-    if (this.#parent?.aborted) this.abort();
+    if (this.#parentSignal?.aborted) this.abort();
     else this.#followParent();
   }
 
@@ -107,8 +108,8 @@ export class LazySignal {
    * takes effect.
    */
   detach(): void {
-    if (this.#parent?.aborted) this.abort();
-    this.#parent = undefined;
+    if (this.#parentSignal?.aborted) this.abort();
+    this.#parentSignal = undefined;
     this.#unfollowParent();
   }
 
@@ -118,24 +119,25 @@ export class LazySignal {
    */
   abort(reason?: unknown): void {
     if (this.#isAborted) return;
-    this.#reason = this.#parent?.aborted ? this.#parent.reason : reason;
+    this.#abortReason = this.#parentSignal?.aborted ? this.#parentSignal.reason : reason;
     this.#isAborted = true;
-    this.#parent = undefined;
+    this.#parentSignal = undefined;
     this.#unfollowParent();
-    const tasks = this.#tasks;
-    this.#tasks = undefined;
+    const abortTasks = this.#abortTasks;
+    this.#abortTasks = undefined;
     this.#hooks?.onAborted?.();
-    if (this.#scope) this.#scope.runInAsyncScope(() => this.#controller?.abort(this.#reason));
-    else this.#controller?.abort(this.#reason);
-    if (tasks) for (const task of tasks) task();
+    if (this.#listenerScope) this.#listenerScope.runInAsyncScope(() => this.#controller?.abort(this.#abortReason));
+    else this.#controller?.abort(this.#abortReason);
+    if (abortTasks) for (const task of abortTasks) task();
   }
 
   #followParent(): void {
-    if (this.#parent !== undefined) this.#removeParentListener ??= onAbort(this.#parent, () => this.abort());
+    if (this.#parentSignal !== undefined)
+      this.#removeParentListener ??= onAbort(this.#parentSignal, () => this.abort());
   }
 
   #unfollowIfUnused(): void {
-    if (this.#removeParentListener === undefined || this.#holdCount > 0 || this.#tasks?.size) return;
+    if (this.#removeParentListener === undefined || this.#holdCount > 0 || this.#abortTasks?.size) return;
     if (this.#controller === undefined || !this.#hooks?.hasListeners?.(this.#controller.signal)) this.#unfollowParent();
   }
 
@@ -168,8 +170,8 @@ export interface LazySignalHooks {
  * follows the link and registers its task on the `LazySignal`, which then knows that it must listen
  * to its parent.
  */
-const OWNER: unique symbol = Symbol('owner');
-type OwnedSignal = AbortSignal & { readonly [OWNER]?: LazySignal };
+const OWNING_SIGNAL: unique symbol = Symbol('owner');
+type OwnedSignal = AbortSignal & { readonly [OWNING_SIGNAL]?: LazySignal };
 
 interface ListenerScope {
   runInAsyncScope(task: () => void): void;
@@ -190,20 +192,21 @@ export function followSignal(controller: Pick<AbortController, 'abort'>, signal:
  * collection frees a key that its own value refers to.
  */
 class AbortGroup {
-  readonly #tasks = new Set<() => void>();
-  readonly #run = (): void => {
-    const tasks = [...this.#tasks];
-    this.#tasks.clear();
-    for (const task of tasks) task();
+  readonly #abortTasks = new Set<() => void>();
+  readonly #runAbortTasks = (): void => {
+    const abortTasks = [...this.#abortTasks];
+    this.#abortTasks.clear();
+    for (const task of abortTasks) task();
   };
 
   add(signal: AbortSignal, task: () => void): () => void {
-    if (this.#tasks.size === 0) signal.addEventListener('abort', this.#run, { once: true });
+    if (this.#abortTasks.size === 0) signal.addEventListener('abort', this.#runAbortTasks, { once: true });
     // Each registration gets its own wrapper, so that the same task can be registered twice.
-    const entry = (): void => task();
-    this.#tasks.add(entry);
+    const taskWrapper = (): void => task();
+    this.#abortTasks.add(taskWrapper);
     return () => {
-      if (this.#tasks.delete(entry) && this.#tasks.size === 0) signal.removeEventListener('abort', this.#run);
+      if (this.#abortTasks.delete(taskWrapper) && this.#abortTasks.size === 0)
+        signal.removeEventListener('abort', this.#runAbortTasks);
     };
   }
 }
@@ -212,4 +215,4 @@ class AbortGroup {
  * The task group of each signal. The map is weak, so that a group is freed together with its
  * signal.
  */
-const groups = new WeakMap<AbortSignal, AbortGroup>();
+const groupsBySignal = new WeakMap<AbortSignal, AbortGroup>();

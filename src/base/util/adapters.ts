@@ -11,15 +11,15 @@
  * not for each call.
  * @internal
  */
-export function adapt<T>(what: Adaptable, value: T): T {
+export function adapt<T>(what: AdaptableKind, value: T): T {
   const adapter = ADAPTERS[what];
   return adapter === undefined ? value : (adapter(value as never) as T);
 }
 
 /** The converter for each kind of value, registered by `src/deprecated`. @internal */
-export const ADAPTERS: Partial<Record<Adaptable, (value: never) => unknown>> = {};
+export const ADAPTERS: Partial<Record<AdaptableKind, (value: never) => unknown>> = {};
 
-type Adaptable = 'clientOptions' | 'serverOptions' | 'channel' | 'strategy' | 'worker';
+type AdaptableKind = 'clientOptions' | 'serverOptions' | 'channel' | 'strategy' | 'worker';
 
 /**
  * The form that a value had in earlier releases. @deprecated Use the other type that is accepted in

@@ -3,11 +3,11 @@
  * network, because one host usually controls a whole /64.
  */
 export class AddressCounts {
-  readonly #counts = new Map<string, number>();
+  readonly #countsByNetwork = new Map<string, number>();
 
   /** Returns the number of connections from the same source as this IP address or host. */
   of(host: string): number {
-    return this.#counts.get(networkOf(host)) ?? 0;
+    return this.#countsByNetwork.get(networkOf(host)) ?? 0;
   }
 
   /**
@@ -16,22 +16,24 @@ export class AddressCounts {
    */
   add(host: string): () => void {
     const network = networkOf(host);
-    const change = (by: number): void => {
-      const count = (this.#counts.get(network) ?? 0) + by;
-      if (count === 0) this.#counts.delete(network);
-      else this.#counts.set(network, count);
+    const changeCount = (by: number): void => {
+      const newCount = (this.#countsByNetwork.get(network) ?? 0) + by;
+      if (newCount === 0) this.#countsByNetwork.delete(network);
+      else this.#countsByNetwork.set(network, newCount);
     };
-    change(1);
-    return () => change(-1);
+    changeCount(1);
+    return () => changeCount(-1);
   }
 }
 
 function networkOf(host: string): string {
-  const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(host)?.[1];
-  if (mapped !== undefined || !host.includes(':')) return mapped ?? host;
+  const mappedIpv4 = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(host)?.[1];
+  if (mappedIpv4 !== undefined || !host.includes(':')) return mappedIpv4 ?? host;
   const [before = '', after = ''] = host.split('::');
-  const groups = before === '' ? [] : before.split(':');
+  const leadingGroups = before === '' ? [] : before.split(':');
   const trailingGroups = after === '' ? [] : after.split(':');
-  const zeros = host.includes('::') ? Array<string>(8 - groups.length - trailingGroups.length).fill('0') : [];
-  return [...groups, ...zeros, ...trailingGroups].slice(0, 4).join(':');
+  const zeroGroups = host.includes('::')
+    ? Array<string>(8 - leadingGroups.length - trailingGroups.length).fill('0')
+    : [];
+  return [...leadingGroups, ...zeroGroups, ...trailingGroups].slice(0, 4).join(':');
 }

@@ -36,9 +36,9 @@ export async function listenWithIpv4Fallback<T>(address: string, listen: (addres
   try {
     return await listen(address);
   } catch (error) {
-    const parsed = parseAddress(address);
-    const code = (error as { readonly cause?: { readonly code?: unknown } } | undefined)?.cause?.code;
-    if (parsed?.host !== '::' || code !== 'EAFNOSUPPORT') throw error;
-    return listen(formatAddress('0.0.0.0', parsed.port));
+    const parsedAddress = parseAddress(address);
+    const causeCode = (error as { readonly cause?: { readonly code?: unknown } } | undefined)?.cause?.code;
+    if (parsedAddress?.host !== '::' || causeCode !== 'EAFNOSUPPORT') throw error;
+    return listen(formatAddress('0.0.0.0', parsedAddress.port));
   }
 }

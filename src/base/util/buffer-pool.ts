@@ -15,16 +15,16 @@ let pooledBytes = 0;
  * fits and is not much too large, or a newly allocated buffer if there is none.
  */
 export function takePooledBuffer(bytes: number): Buffer {
-  let best = -1;
+  let bestFitIndex = -1;
   for (let i = 0; i < pooledBuffers.length; i++) {
     const { byteLength } = pooledBuffers[i] as ArrayBufferLike;
     if (byteLength < bytes || byteLength > bytes * MAX_OVERSIZE_FACTOR) continue;
     // Among buffers of equal size, prefer the most recently released, which may still be in the CPU
     // cache.
-    if (best < 0 || byteLength <= (pooledBuffers[best] as ArrayBufferLike).byteLength) best = i;
+    if (bestFitIndex < 0 || byteLength <= (pooledBuffers[bestFitIndex] as ArrayBufferLike).byteLength) bestFitIndex = i;
   }
-  if (best < 0) return Buffer.allocUnsafeSlow(roundUp(bytes));
-  const [memory] = pooledBuffers.splice(best, 1) as [ArrayBufferLike];
+  if (bestFitIndex < 0) return Buffer.allocUnsafeSlow(roundUpToSizeClass(bytes));
+  const [memory] = pooledBuffers.splice(bestFitIndex, 1) as [ArrayBufferLike];
   pooledBytes -= memory.byteLength;
   return Buffer.from(memory);
 }
@@ -54,16 +54,16 @@ export function takeBlock(): Buffer {
 
 /** Returns a block to the free list, which keeps up to 4 MiB. The caller must not use it again. */
 export function releaseBlock(block: Buffer): void {
-  if (freeBlocks.length < MAX_BLOCKS) freeBlocks.push(block);
+  if (freeBlocks.length < MAX_FREE_BLOCKS) freeBlocks.push(block);
 }
 
 /**
  * Rounds a size up by at most a sixteenth, so that messages of similar size can reuse the same
  * buffer.
  */
-function roundUp(bytes: number): number {
-  const step = 2 ** (Math.floor(Math.log2(bytes)) - 4);
-  return Math.ceil(bytes / step) * step;
+function roundUpToSizeClass(bytes: number): number {
+  const stepBytes = 2 ** (Math.floor(Math.log2(bytes)) - 4);
+  return Math.ceil(bytes / stepBytes) * stepBytes;
 }
 
 /**
@@ -78,4 +78,4 @@ const MAX_OVERSIZE_FACTOR = 4;
 
 /** The size of every block from {@link takeBlock}. */
 export const BLOCK_BYTES = 16_384;
-const MAX_BLOCKS = 256;
+const MAX_FREE_BLOCKS = 256;

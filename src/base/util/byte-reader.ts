@@ -6,6 +6,9 @@
  * *decode budget*: code that decodes collections and objects reports their estimated memory with
  * {@link take}, and decoding fails when the budget is exceeded.
  *
+ * The members of this class must keep their names, even the internal ones. Generated codecs can
+ * come from a package that has installed another version of RpcNet, and they call this reader.
+ *
  * @throws {MalformedBytesError} from every `read…` method if the input is truncated or invalid.
  */
 export class ByteReader {
@@ -22,7 +25,7 @@ export class ByteReader {
    * read, but creating it costs as much as forty reads without it (measured on Node 20). It is
    * therefore created only after many such reads.
    */
-  #view: DataView | undefined;
+  #dataView: DataView | undefined;
   #readsWithoutView = 0;
   /**
    * A cached part of the input, from {@link latin1Start} to {@link latin1End}, decoded as Latin-1.
@@ -59,7 +62,7 @@ export class ByteReader {
    * messages still use. Returns whether it did so. @internal
    */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
-  #isProtected = false;
+  #isMemoryProtected = false;
   #chunkBytes = -1;
   /** The size of the current message. The decode budget grows with this size. */
   #messageBytes: number;
@@ -77,8 +80,8 @@ export class ByteReader {
     // avoids the garbage collector's write barrier.
     if (this.bytes !== bytes) {
       this.bytes = bytes;
-      this.#view = undefined;
-      this.#isProtected = false;
+      this.#dataView = undefined;
+      this.#isMemoryProtected = false;
       this.#chunkBytes = -1;
       this.#readsWithoutView = 0;
     }
@@ -104,10 +107,10 @@ export class ByteReader {
    */
   take(bytes: number, _unused?: number): void {
     this.memoryTaken += bytes;
-    if (this.memoryTaken > BUDGET_BYTES) this.#checkBudget();
+    if (this.memoryTaken > MEMORY_BUDGET_BYTES) this.#checkMemoryBudget();
   }
 
-  #checkBudget(): void {
+  #checkMemoryBudget(): void {
     if (this.memoryTaken <= this.#messageBytes * BUDGET_PER_BYTE) return;
     throw new MalformedBytesError(
       'decoding it would take too much memory or time: it has too many small values or colliding keys; send it in several messages',
@@ -130,11 +133,11 @@ export class ByteReader {
 
   /** Skips the next `length` bytes and returns where they start. */
   skip(length: number): number {
-    const start = this.position;
-    if (length > this.end - start)
-      throw new MalformedBytesError(`expected ${length} more bytes, found ${this.end - start}`);
-    this.position = start + length;
-    return start;
+    const startOffset = this.position;
+    if (length > this.end - startOffset)
+      throw new MalformedBytesError(`expected ${length} more bytes, found ${this.end - startOffset}`);
+    this.position = startOffset + length;
+    return startOffset;
   }
 
   readUint8(): number {
@@ -154,9 +157,9 @@ export class ByteReader {
   }
 
   readFloat64(): number {
-    const start = this.skip(8);
-    const floats = this.dataViewIfHot();
-    return floats === undefined ? this.#readFloat(start) : floats.getFloat64(start, true);
+    const startOffset = this.skip(8);
+    const floatView = this.viewIfOften();
+    return floatView === undefined ? this.#readFloat(startOffset) : floatView.getFloat64(startOffset, true);
   }
 
   /**
@@ -164,10 +167,10 @@ export class ByteReader {
    * method has been called often enough to justify creating the view.
    * @internal
    */
-  dataViewIfHot(): DataView | undefined {
-    if (this.#view === undefined && ++this.#readsWithoutView === READS_BEFORE_DATA_VIEW)
-      this.#view = viewOf(this.bytes);
-    return this.#view;
+  viewIfOften(): DataView | undefined {
+    if (this.#dataView === undefined && ++this.#readsWithoutView === READS_BEFORE_DATA_VIEW)
+      this.#dataView = dataViewOf(this.bytes);
+    return this.#dataView;
   }
 
   /**
@@ -176,25 +179,25 @@ export class ByteReader {
    */
   moveLatin1(start: number): void {
     const { bytes } = this;
-    const end = Math.min(start + LATIN1_BYTES, bytes.length);
-    this.latin1 = bytes.latin1Slice(start, end);
+    const endOffset = Math.min(start + LATIN1_WINDOW_BYTES, bytes.length);
+    this.latin1 = bytes.latin1Slice(start, endOffset);
     this.latin1Start = start;
-    this.latin1End = end;
+    this.latin1End = endOffset;
   }
 
   /** Reads an integer from 0 to 2^53 - 1; a longer encoding is malformed. */
   readVarint(): number {
     const { bytes, position, end } = this;
     if (end - position >= 2) {
-      const first = bytes[position] as number;
-      if (first < 0x80) {
+      const firstByte = bytes[position] as number;
+      if (firstByte < 0x80) {
         this.position = position + 1;
-        return first;
+        return firstByte;
       }
-      const second = bytes[position + 1] as number;
-      if (second < 0x80) {
+      const secondByte = bytes[position + 1] as number;
+      if (secondByte < 0x80) {
         this.position = position + 2;
-        return (first & 0x7f) | (second << 7);
+        return (firstByte & 0x7f) | (secondByte << 7);
       }
     }
     return this.#readLongVarint();
@@ -204,17 +207,17 @@ export class ByteReader {
     const { bytes, end } = this;
     let { position } = this;
     let value = 0;
-    let scale = 1;
+    let placeValue = 1;
     for (let i = 0; i < MAX_VARINT_BYTES; i++) {
       if (position >= end) throw new MalformedBytesError('a variable-length integer ends too soon');
       const byte = bytes[position++] as number;
-      value += (byte & 0x7f) * scale;
+      value += (byte & 0x7f) * placeValue;
       if (byte < 0x80) {
         if (value > Number.MAX_SAFE_INTEGER) break;
         this.position = position;
         return value;
       }
-      scale *= 128;
+      placeValue *= 128;
     }
     throw new MalformedBytesError('a variable-length integer is above 2^53 - 1');
   }
@@ -239,14 +242,14 @@ export class ByteReader {
    * milliseconds.
    */
   readString(maxBytes: number = MAX_STRING_BYTES): string {
-    const length = this.readVarint();
-    if (length > maxBytes) throw new MalformedBytesError(`a text of ${length} bytes, the limit is ${maxBytes}`);
-    const start = this.skip(length);
-    if (length < SHORT_STRING) {
-      const ascii = this.#readShortAscii(start, length);
-      if (ascii !== undefined) return ascii;
+    const byteLength = this.readVarint();
+    if (byteLength > maxBytes) throw new MalformedBytesError(`a text of ${byteLength} bytes, the limit is ${maxBytes}`);
+    const startOffset = this.skip(byteLength);
+    if (byteLength < SHORT_STRING_BYTES) {
+      const asciiText = this.#readShortAscii(startOffset, byteLength);
+      if (asciiText !== undefined) return asciiText;
     }
-    return this.bytes.utf8Slice(start, start + length);
+    return this.bytes.utf8Slice(startOffset, startOffset + byteLength);
   }
 
   /** Reads length-prefixed bytes as a view of the input: valid as long as the input is. */
@@ -256,16 +259,16 @@ export class ByteReader {
 
   /** Reads `length` bytes as a view of the input. */
   readRawView(length: number): Buffer {
-    const start = this.skip(length);
-    return this.bytes.subarray(start, start + length);
+    const startOffset = this.skip(length);
+    return this.bytes.subarray(startOffset, startOffset + length);
   }
 
   /** Reads everything that is left, usually as a view of the input. */
   readRest(): Buffer {
-    const rest = this.readRawView(this.remaining);
-    if (!this.isSharing) return copyIfSmallView(rest);
-    this.protectInput(rest.length);
-    return rest;
+    const remainingBytes = this.readRawView(this.remaining);
+    if (!this.isSharing) return copyIfSmallView(remainingBytes);
+    this.lend(remainingBytes.length);
+    return remainingBytes;
   }
 
   /**
@@ -273,26 +276,26 @@ export class ByteReader {
    * hold other messages, so {@link protect} gets the chance to make it untransferable.
    * @internal
    */
-  protectInput(length: number): void {
-    this.#isProtected ||= this.protect?.(this.bytes, length) ?? false;
+  lend(length: number): void {
+    this.#isMemoryProtected ||= this.protect?.(this.bytes, length) ?? false;
   }
 
   #readFloat(start: number): number {
     const { bytes } = this;
-    WORDS[LOW] = wordAt(bytes, start);
-    WORDS[1 - LOW] = wordAt(bytes, start + 4);
-    return FLOAT[0] as number;
+    FLOAT_WORDS[LOW] = wordAt(bytes, start);
+    FLOAT_WORDS[1 - LOW] = wordAt(bytes, start + 4);
+    return FLOAT_SCRATCH[0] as number;
   }
 
   #readShortAscii(start: number, length: number): string | undefined {
     const { bytes } = this;
-    let text = '';
+    let asciiText = '';
     for (let i = start; i < start + length; i++) {
-      const code = bytes[i] as number;
-      if (code > 0x7f) return undefined;
-      text += String.fromCharCode(code);
+      const charCode = bytes[i] as number;
+      if (charCode > 0x7f) return undefined;
+      asciiText += String.fromCharCode(charCode);
     }
-    return text;
+    return asciiText;
   }
 }
 
@@ -318,34 +321,34 @@ export class UnknownValueError extends MalformedBytesError {}
  */
 export function copyIfSmallView(bytes: Buffer): Buffer {
   if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;
-  const copy = Buffer.allocUnsafeSlow(bytes.length);
-  copy.set(bytes);
-  return copy;
+  const bytesCopy = Buffer.allocUnsafeSlow(bytes.length);
+  bytesCopy.set(bytes);
+  return bytesCopy;
 }
 
-function viewOf(bytes: Buffer): DataView {
+function dataViewOf(bytes: Buffer): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
 /** Returns the 4 bytes at a position as a signed little-endian integer. */
 export function wordAt(bytes: Buffer, at: number): number {
-  const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
-  return low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
+  const lowHalf = (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
+  return lowHalf | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
 }
 
 /**
  * The decode budget for a message of up to 4 MiB. A larger message gets `BUDGET_PER_BYTE` times its
  * size.
  */
-const BUDGET_BYTES = 64 * 1024 * 1024;
+const MEMORY_BUDGET_BYTES = 64 * 1024 * 1024;
 const BUDGET_PER_BYTE = 16;
 
 /** The number of reads from one input after which the reader creates a DataView. */
 const READS_BEFORE_DATA_VIEW = 16;
 
 /** Scratch memory for converting two 32-bit words to a float. Both arrays view the same 8 bytes. */
-const FLOAT = new Float64Array(1);
-const WORDS = new Int32Array(FLOAT.buffer);
+const FLOAT_SCRATCH = new Float64Array(1);
+const FLOAT_WORDS = new Int32Array(FLOAT_SCRATCH.buffer);
 
 /**
  * The index of the low 32-bit word of a 64-bit value in memory: 0 on little-endian machines, 1 on
@@ -359,7 +362,7 @@ const MAX_VARINT_BYTES = 8;
  * The size of the reader's Latin-1 cache. In V8, a substring can keep its parent string alive, so
  * this is also the most memory that one short decoded string can retain.
  */
-const LATIN1_BYTES = 256;
+const LATIN1_WINDOW_BYTES = 256;
 
 const MAX_STRING_BYTES = 65_536;
 
@@ -367,4 +370,4 @@ const MAX_STRING_BYTES = 65_536;
  * Below this many bytes, a JavaScript loop decodes a string faster than `utf8Slice` (measured on
  * Node 20 and 26).
  */
-const SHORT_STRING = 16;
+const SHORT_STRING_BYTES = 16;

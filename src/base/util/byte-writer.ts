@@ -35,8 +35,8 @@ export class ByteWriter {
 
   /** Grows the buffer if necessary, so that `extra` more bytes fit. */
   ensure(extra: number): void {
-    const needed = this.position + extra;
-    if (needed > this.buffer.length) this.#grow(needed);
+    const neededBytes = this.position + extra;
+    if (neededBytes > this.buffer.length) this.#growBuffer(neededBytes);
   }
 
   /**
@@ -56,9 +56,9 @@ export class ByteWriter {
 
   /** Returns a copy of the content. The writer can be reused at once. */
   take(): Buffer {
-    const copy = Buffer.allocUnsafeSlow(this.position);
-    this.buffer.copy(copy, 0, 0, this.position);
-    return copy;
+    const bytesCopy = Buffer.allocUnsafeSlow(this.position);
+    this.buffer.copy(bytesCopy, 0, 0, this.position);
+    return bytesCopy;
   }
 
   /** Returns the content without a copy: valid until the next write or {@link reset}. */
@@ -111,18 +111,19 @@ export class ByteWriter {
     this.ensure(8);
     const { buffer } = this;
     let { position } = this;
-    let rest = value;
-    if (rest > Number.MAX_SAFE_INTEGER) throw new RangeError(`Expected an integer from 0 to 2^53 - 1, got ${value}`);
-    while (rest >= 0x1_0000_0000) {
-      buffer[position++] = (rest % 128) | 0x80;
-      rest = Math.floor(rest / 128);
+    let remainingValue = value;
+    if (remainingValue > Number.MAX_SAFE_INTEGER)
+      throw new RangeError(`Expected an integer from 0 to 2^53 - 1, got ${value}`);
+    while (remainingValue >= 0x1_0000_0000) {
+      buffer[position++] = (remainingValue % 128) | 0x80;
+      remainingValue = Math.floor(remainingValue / 128);
     }
-    let low = rest >>> 0;
-    while (low >= 0x80) {
-      buffer[position++] = low | 0x80;
-      low >>>= 7;
+    let lowBits = remainingValue >>> 0;
+    while (lowBits >= 0x80) {
+      buffer[position++] = lowBits | 0x80;
+      lowBits >>>= 7;
     }
-    buffer[position++] = low;
+    buffer[position++] = lowBits;
     this.position = position;
   }
 
@@ -133,7 +134,7 @@ export class ByteWriter {
   writeString(value: string): void {
     const { length } = value;
     this.ensure(8 + length * 3);
-    if (length < SHORT_STRING && this.#writeShortAscii(value, length)) return;
+    if (length < SHORT_STRING_LENGTH && this.#writeShortAscii(value, length)) return;
     const byteLength = Buffer.byteLength(value);
     this.writeVarint(byteLength);
     this.buffer.utf8Write(value, this.position, byteLength);
@@ -160,20 +161,21 @@ export class ByteWriter {
   #writeShortAscii(value: string, length: number): boolean {
     const { buffer, position } = this;
     for (let i = 0; i < length; i++) {
-      const code = value.charCodeAt(i);
-      if (code > 0x7f) return false;
-      buffer[position + 1 + i] = code;
+      const charCode = value.charCodeAt(i);
+      if (charCode > 0x7f) return false;
+      buffer[position + 1 + i] = charCode;
     }
     buffer[position] = length;
     this.position = position + 1 + length;
     return true;
   }
 
-  #grow(needed: number): void {
-    const bytes = Math.max(needed, this.buffer.length * 2);
-    const grown = bytes <= MIN_POOLED_BYTES ? Buffer.allocUnsafeSlow(bytes) : takePooledBuffer(bytes);
-    this.buffer.copy(grown, 0, 0, this.position);
-    this.buffer = grown;
+  #growBuffer(needed: number): void {
+    const newCapacity = Math.max(needed, this.buffer.length * 2);
+    const grownBuffer =
+      newCapacity <= MIN_POOLED_BYTES ? Buffer.allocUnsafeSlow(newCapacity) : takePooledBuffer(newCapacity);
+    this.buffer.copy(grownBuffer, 0, 0, this.position);
+    this.buffer = grownBuffer;
   }
 }
 
@@ -189,4 +191,4 @@ export function varintBytes(value: number): number {
  * Below this many characters, a JavaScript loop encodes a string faster than `utf8Write` (measured
  * on Node 20 and 26).
  */
-const SHORT_STRING = 24;
+const SHORT_STRING_LENGTH = 24;

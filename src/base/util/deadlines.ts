@@ -47,8 +47,8 @@ export class DeadlineHeap<T extends HeapEntry> {
     const index = entry.heapIndex;
     if (index === NOT_IN_HEAP || this.#entries[index] !== entry) return false;
     entry.heapIndex = NOT_IN_HEAP;
-    const last = this.#entries.pop();
-    if (last !== undefined && last !== entry) this.#restoreOrder(last, index);
+    const lastEntry = this.#entries.pop();
+    if (lastEntry !== undefined && lastEntry !== entry) this.#restoreOrder(lastEntry, index);
     return true;
   }
 
@@ -59,10 +59,10 @@ export class DeadlineHeap<T extends HeapEntry> {
 
   /** Removes and returns the earliest entry if its deadline is at or before `now`. */
   popDue(now: number): T | undefined {
-    const first = this.#entries[0];
-    if (first === undefined || first.deadlineAt > now) return undefined;
-    this.remove(first);
-    return first;
+    const earliestEntry = this.#entries[0];
+    if (earliestEntry === undefined || earliestEntry.deadlineAt > now) return undefined;
+    this.remove(earliestEntry);
+    return earliestEntry;
   }
 
   /** Restores the heap order by moving `entry` up or down, starting at index `from`. */
@@ -73,12 +73,12 @@ export class DeadlineHeap<T extends HeapEntry> {
 
   #siftUp(entry: T, from: number): number {
     const entries = this.#entries;
-    const at = entry.deadlineAt;
+    const deadlineAt = entry.deadlineAt;
     let index = from;
     while (index > 0) {
       const parentIndex = (index - 1) >>> 1;
       const parent = entries[parentIndex] as T;
-      if (parent.deadlineAt <= at) break;
+      if (parent.deadlineAt <= deadlineAt) break;
       entries[index] = parent;
       parent.heapIndex = index;
       index = parentIndex;
@@ -90,18 +90,18 @@ export class DeadlineHeap<T extends HeapEntry> {
 
   #siftDown(entry: T, from: number): void {
     const entries = this.#entries;
-    const at = entry.deadlineAt;
-    const firstLeaf = entries.length >>> 1;
+    const deadlineAt = entry.deadlineAt;
+    const firstLeafIndex = entries.length >>> 1;
     let index = from;
-    while (index < firstLeaf) {
+    while (index < firstLeafIndex) {
       let childIndex = 2 * index + 1;
       let child = entries[childIndex] as T;
-      const right = entries[childIndex + 1];
-      if (right !== undefined && right.deadlineAt < child.deadlineAt) {
-        child = right;
+      const rightChild = entries[childIndex + 1];
+      if (rightChild !== undefined && rightChild.deadlineAt < child.deadlineAt) {
+        child = rightChild;
         childIndex += 1;
       }
-      if (child.deadlineAt >= at) break;
+      if (child.deadlineAt >= deadlineAt) break;
       entries[index] = child;
       child.heapIndex = index;
       index = childIndex;
@@ -139,14 +139,14 @@ export interface DeadlineClock {
 export class DeadlineTimer {
   readonly #clock: DeadlineClock;
   readonly #heap = new DeadlineHeap<DeadlineEntry>();
-  readonly #onTimer = (): void => this.#fire();
-  #task: { cancel(): void } | undefined;
+  readonly #onTimer = (): void => this.#fireDeadlines();
+  #timerTask: { cancel(): void } | undefined;
   /**
    * The time for which the timer is set. `Infinity` means that it is not set. `-Infinity` prevents
    * `add` from setting it, while callbacks run and after `close`.
    */
   #armedAt = Number.POSITIVE_INFINITY;
-  #closed = false;
+  #isClosed = false;
 
   constructor(clock: DeadlineClock) {
     this.#clock = clock;
@@ -161,9 +161,9 @@ export class DeadlineTimer {
    * Schedules `entry.onDeadline` for `entry.deadlineAt`. To change a deadline, add the entry again.
    */
   add(entry: DeadlineEntry): void {
-    const at = entry.deadlineAt;
-    this.#heap.add(entry, at);
-    if (at < this.#armedAt) this.#arm(at);
+    const deadlineAt = entry.deadlineAt;
+    this.#heap.add(entry, deadlineAt);
+    if (deadlineAt < this.#armedAt) this.#armTimer(deadlineAt);
   }
 
   /** Cancels the entry's deadline. Returns false if the entry was not scheduled. */
@@ -173,25 +173,25 @@ export class DeadlineTimer {
 
   /** Stops the timer. No `onDeadline` is called afterwards. Idempotent. */
   close(): void {
-    this.#closed = true;
-    this.#task?.cancel();
-    this.#task = undefined;
+    this.#isClosed = true;
+    this.#timerTask?.cancel();
+    this.#timerTask = undefined;
     this.#armedAt = Number.NEGATIVE_INFINITY;
   }
 
-  #arm(at: number): void {
-    this.#task?.cancel();
+  #armTimer(at: number): void {
+    this.#timerTask?.cancel();
     this.#armedAt = at;
-    this.#task = this.#clock.schedule(Math.max(0, at - this.#clock.now()), this.#onTimer, UNREF);
+    this.#timerTask = this.#clock.schedule(Math.max(0, at - this.#clock.now()), this.#onTimer, UNREF_TIMER);
   }
 
-  #fire(): void {
-    this.#task = undefined;
+  #fireDeadlines(): void {
+    this.#timerTask = undefined;
     // The `onDeadline` callbacks may add entries. Keep each of those from rescheduling the timer,
     // which is rescheduled once at the end.
     this.#armedAt = Number.NEGATIVE_INFINITY;
-    const errors = this.#runDue(this.#clock.now());
-    if (!this.#closed) this.#rearm();
+    const errors = this.#runDueEntries(this.#clock.now());
+    if (!this.#isClosed) this.#rearmTimer();
     if (errors.length === 1) throw errors[0];
     if (errors.length > 1) throw new AggregateError(errors, `${errors.length} deadline handlers failed`);
   }
@@ -201,11 +201,11 @@ export class DeadlineTimer {
    * after {@link TIME_SLICE_MS}, and leaves the remaining entries for the next time the timer
    * fires.
    */
-  #runDue(now: number): unknown[] {
+  #runDueEntries(now: number): unknown[] {
     const errors: unknown[] = [];
     // The loop is bounded by the initial number of entries, so that an entry that keeps adding
     // itself again cannot make it run forever.
-    for (let remaining = this.#heap.size; remaining > 0 && !this.#closed; remaining -= 1) {
+    for (let entriesLeft = this.#heap.size; entriesLeft > 0 && !this.#isClosed; entriesLeft -= 1) {
       const entry = this.#heap.popDue(now);
       if (entry === undefined) break;
       try {
@@ -218,11 +218,11 @@ export class DeadlineTimer {
     return errors;
   }
 
-  #rearm(): void {
+  #rearmTimer(): void {
     this.#armedAt = Number.POSITIVE_INFINITY;
-    const earliest = this.#heap.peek()?.deadlineAt ?? Number.POSITIVE_INFINITY;
-    if (earliest < Number.POSITIVE_INFINITY) this.#arm(earliest);
+    const earliestDeadline = this.#heap.peek()?.deadlineAt ?? Number.POSITIVE_INFINITY;
+    if (earliestDeadline < Number.POSITIVE_INFINITY) this.#armTimer(earliestDeadline);
   }
 }
 
-const UNREF = { unref: true };
+const UNREF_TIMER = { unref: true };

@@ -17,8 +17,8 @@ export function hashText(text: string): number {
  */
 export function crc32(bytes: Uint8Array, before = 0): number {
   let crc = ~before;
-  for (let at = 0; at < bytes.length; at++)
-    crc = (CRC_TABLE[(crc ^ (bytes[at] as number)) & 0xff] as number) ^ (crc >>> 8);
+  for (let offset = 0; offset < bytes.length; offset++)
+    crc = (CRC_TABLE[(crc ^ (bytes[offset] as number)) & 0xff] as number) ^ (crc >>> 8);
   return ~crc >>> 0;
 }
 

@@ -20,39 +20,39 @@ export interface JsonSize {
  * allow.
  */
 export function measureJson(bytes: Uint8Array): JsonSize {
-  const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
-  const widths = Array<number>(32).fill(0);
+  const jsonSize = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
+  const widthsByDepth = Array<number>(32).fill(0);
   let stringBytes = 0;
-  let strings = 0;
-  let depth = 0;
-  for (let at = 0; at < bytes.length; at++) {
-    const byte = bytes[at] as number;
+  let stringCount = 0;
+  let nestingDepth = 0;
+  for (let offset = 0; offset < bytes.length; offset++) {
+    const byte = bytes[offset] as number;
     if (byte === QUOTE) {
-      if (strings++ > size.containers + size.separators) break;
-      stringBytes = endOfString(bytes, at) - at - 1;
-      at += stringBytes + 1;
-      if (depth === 0) break;
+      if (stringCount++ > jsonSize.containers + jsonSize.separators) break;
+      stringBytes = endOfString(bytes, offset) - offset - 1;
+      offset += stringBytes + 1;
+      if (nestingDepth === 0) break;
     } else if (byte === COLON) {
-      size.separators++;
-      size.keys++;
-      size.width = Math.max(size.width, ++(widths[depth & 31] as number));
-      size.keyBytes = Math.max(size.keyBytes, stringBytes);
+      jsonSize.separators++;
+      jsonSize.keys++;
+      jsonSize.width = Math.max(jsonSize.width, ++(widthsByDepth[nestingDepth & 31] as number));
+      jsonSize.keyBytes = Math.max(jsonSize.keyBytes, stringBytes);
     } else if (byte === COMMA) {
-      size.separators++;
-    } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --depth <= 0) break;
+      jsonSize.separators++;
+    } else if ((byte === CLOSE_BRACE || byte === CLOSE_BRACKET) && --nestingDepth <= 0) break;
     else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
-      size.containers++;
-      size.depth = Math.max(size.depth, ++depth);
-      widths[depth & 31] = 0;
+      jsonSize.containers++;
+      jsonSize.depth = Math.max(jsonSize.depth, ++nestingDepth);
+      widthsByDepth[nestingDepth & 31] = 0;
     }
   }
-  return size;
+  return jsonSize;
 }
 
 function endOfString(bytes: Uint8Array, start: number): number {
-  let at = start + 1;
-  while (at < bytes.length && bytes[at] !== QUOTE) at += bytes[at] === BACKSLASH ? 2 : 1;
-  return at;
+  let offset = start + 1;
+  while (offset < bytes.length && bytes[offset] !== QUOTE) offset += bytes[offset] === BACKSLASH ? 2 : 1;
+  return offset;
 }
 
 const [QUOTE, BACKSLASH, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('"\\,:{}[]');

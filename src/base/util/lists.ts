@@ -57,10 +57,10 @@ export class LinkedList<T extends Linked<T>> {
 /** A first-in, first-out queue with operations in constant time. */
 export class Queue<T> {
   #items: (T | undefined)[] = [];
-  #head = 0;
+  #headIndex = 0;
 
   get length(): number {
-    return this.#items.length - this.#head;
+    return this.#items.length - this.#headIndex;
   }
 
   push(item: T): void {
@@ -69,31 +69,31 @@ export class Queue<T> {
 
   /** Returns the oldest item without removing it. */
   peek(): T | undefined {
-    return this.#items[this.#head];
+    return this.#items[this.#headIndex];
   }
 
   /** Removes and returns the oldest item. */
   shift(): T | undefined {
-    if (this.#head === this.#items.length) return undefined;
-    const item = this.#items[this.#head];
-    this.#items[this.#head++] = undefined;
-    if (this.#head === this.#items.length) this.clear();
-    else if (this.#head > COMPACT_ABOVE && this.#head * 2 > this.#items.length) this.#compact();
+    if (this.#headIndex === this.#items.length) return undefined;
+    const item = this.#items[this.#headIndex];
+    this.#items[this.#headIndex++] = undefined;
+    if (this.#headIndex === this.#items.length) this.clear();
+    else if (this.#headIndex > COMPACTION_THRESHOLD && this.#headIndex * 2 > this.#items.length) this.#compactItems();
     return item;
   }
 
   clear(): void {
     this.#items.length = 0;
-    this.#head = 0;
+    this.#headIndex = 0;
   }
 
-  #compact(): void {
-    this.#items = this.#items.slice(this.#head);
-    this.#head = 0;
+  #compactItems(): void {
+    this.#items = this.#items.slice(this.#headIndex);
+    this.#headIndex = 0;
   }
 }
 
-const COMPACT_ABOVE = 1_024;
+const COMPACTION_THRESHOLD = 1_024;
 
 /**
  * Uses a map as a bounded cache: stores the entry as the newest one, and evicts the oldest entries
@@ -105,9 +105,9 @@ export function keepRecent<T>(
 ): void {
   map.delete(entry.key);
   map.set(entry.key, entry.value);
-  for (const oldest of map.keys()) {
+  for (const oldestKey of map.keys()) {
     if (map.size <= entry.limit) return;
-    map.delete(oldest);
+    map.delete(oldestKey);
   }
 }
 
@@ -116,12 +116,12 @@ export function keepRecent<T>(
  * false, or the length if there is none.
  */
 export function partitionPoint<T>(list: readonly T[], isBefore: (item: T) => boolean): number {
-  let low = 0;
-  let high = list.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if (isBefore(list[middle] as T)) low = middle + 1;
-    else high = middle;
+  let lowIndex = 0;
+  let highIndex = list.length;
+  while (lowIndex < highIndex) {
+    const middleIndex = (lowIndex + highIndex) >>> 1;
+    if (isBefore(list[middleIndex] as T)) lowIndex = middleIndex + 1;
+    else highIndex = middleIndex;
   }
-  return low;
+  return lowIndex;
 }

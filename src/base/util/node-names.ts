@@ -5,7 +5,7 @@
  * cannot join a cluster.
  */
 export function nodeName(nodeId: string): string {
-  return PREFIX + encodeURIComponent(nodeId).replaceAll('%3A', ':').replaceAll("'", '%27');
+  return NODE_NAME_PREFIX + encodeURIComponent(nodeId).replaceAll('%3A', ':').replaceAll("'", '%27');
 }
 
 /** Whether the certificate is valid for this node, either by its id or by the wildcard. */
@@ -25,10 +25,10 @@ export function isNodeCertificate(certificate: CertificateNames): boolean {
  * list.
  */
 export function isValidOnlyForNodes(certificate: CertificateNames, nodeIds: readonly string[]): boolean {
-  const names = nodeNamesIn(certificate);
+  const nodeNames = nodeNamesIn(certificate);
   return (
-    names.length > 0 &&
-    names.every((name) => nodeIds.some((nodeId) => nodeId !== ANY_NODE && name === `URI:${nodeName(nodeId)}`))
+    nodeNames.length > 0 &&
+    nodeNames.every((name) => nodeIds.some((nodeId) => nodeId !== ANY_NODE && name === `URI:${nodeName(nodeId)}`))
   );
 }
 
@@ -38,7 +38,7 @@ export function isValidOnlyForNodes(certificate: CertificateNames, nodeIds: read
  */
 export function nodeIdIn(certificate: CertificateNames): string | undefined {
   const [name] = nodeNamesIn(certificate);
-  return name === undefined ? undefined : decodeURIComponent(name.slice(`URI:${PREFIX}`.length));
+  return name === undefined ? undefined : decodeURIComponent(name.slice(`URI:${NODE_NAME_PREFIX}`.length));
 }
 
 /**
@@ -51,13 +51,15 @@ export function soleNodeIdIn(certificate: CertificateNames): string | undefined 
 }
 
 function nodeNamesIn({ subjectNames, isSelfSigned }: CertificateNames): readonly string[] {
-  return isSelfSigned ? [`URI:${nodeName(ANY_NODE)}`] : subjectNames.filter((name) => name.startsWith(`URI:${PREFIX}`));
+  return isSelfSigned
+    ? [`URI:${nodeName(ANY_NODE)}`]
+    : subjectNames.filter((name) => name.startsWith(`URI:${NODE_NAME_PREFIX}`));
 }
 
 /** The wildcard node id. A certificate with this id is valid for every node. */
 export const ANY_NODE = '*';
 
-const PREFIX = 'rpcnet:node:';
+const NODE_NAME_PREFIX = 'rpcnet:node:';
 
 interface CertificateNames {
   /** The subject alternative names, in the format of `PeerCertificate.subjectNames`. */

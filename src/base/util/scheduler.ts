@@ -38,10 +38,10 @@ export class Scheduler {
   #runLater(): void {
     if (this.#isRunScheduled) return;
     this.#isRunScheduled = true;
-    this.clock.afterInput(this.#run);
+    this.clock.afterInput(this.#runQueuedTasks);
   }
 
-  readonly #run = (): void => {
+  readonly #runQueuedTasks = (): void => {
     this.#sliceEndsAt = this.clock.now() + TIME_SLICE_MS;
     let remainingTasks = this.#queue.length;
     do this.#queue.shift()?.resume();
@@ -54,12 +54,12 @@ export class Scheduler {
 /**
  * Keeps an async loop from starving the event loop. A loop whose promises are always ready, such as
  * one over the buffered items of a stream, runs only microtasks and never lets I/O in. This counter
- * tells the loop to yield after {@link MAX_STEPS} steps, or sooner if the steps take longer than a
- * time slice.
+ * tells the loop to yield after {@link MAX_STEPS_BEFORE_YIELD} steps, or sooner if the steps take
+ * longer than a time slice.
  */
 export class YieldCounter {
   readonly #clock: SchedulerClock;
-  #steps = 0;
+  #stepCount = 0;
   #sliceEndsAt = 0;
   #mustYield = false;
   /**
@@ -74,7 +74,7 @@ export class YieldCounter {
 
   /** Counts one step. Returns false if the loop must await {@link wait} before its next step. */
   take(): boolean {
-    if (++this.#steps % STEPS_PER_CHECK === 0) this.#checkElapsed();
+    if (++this.#stepCount % STEPS_PER_CHECK === 0) this.#checkElapsed();
     return !this.#mustYield;
   }
 
@@ -83,7 +83,7 @@ export class YieldCounter {
     this.#nextIteration ??= new Promise((resolve) =>
       this.#clock.afterInput(() => {
         this.#nextIteration = undefined;
-        this.#steps = 0;
+        this.#stepCount = 0;
         this.#mustYield = false;
         resolve();
       }),
@@ -96,7 +96,7 @@ export class YieldCounter {
     if (this.#nextIteration === undefined) {
       this.#sliceEndsAt = now + TIME_SLICE_MS;
       void this.wait();
-    } else if (now >= this.#sliceEndsAt || this.#steps >= MAX_STEPS) this.#mustYield = true;
+    } else if (now >= this.#sliceEndsAt || this.#stepCount >= MAX_STEPS_BEFORE_YIELD) this.#mustYield = true;
   }
 }
 
@@ -116,5 +116,5 @@ export interface SchedulerClock {
 /** How long one task may work before it yields. */
 export const TIME_SLICE_MS = 5;
 
-const MAX_STEPS = 4_096;
+const MAX_STEPS_BEFORE_YIELD = 4_096;
 const STEPS_PER_CHECK = 8;

@@ -6,13 +6,13 @@
  * this keeps the start of the message and the frames at the end.
  */
 export function shorten(text: string): string {
-  const short =
-    text.length <= MAX_LENGTH
+  const shortText =
+    text.length <= MAX_TEXT_LENGTH
       ? text
       : `${text.slice(0, KEPT_PER_END)}… (${text.length - 2 * KEPT_PER_END} more characters) …${text.slice(-KEPT_PER_END)}`;
   // Copy even a short string. In V8, it can be a slice of a longer string, and would then keep the
   // whole request in memory.
-  return Buffer.from(short).toString();
+  return Buffer.from(shortText).toString();
 }
 
 /** Applies {@link shorten} to each string field of a log line. */
@@ -27,6 +27,6 @@ export function shortenFields<T>(
   );
 }
 
-const MAX_LENGTH = 4_096;
+const MAX_TEXT_LENGTH = 4_096;
 /** The number of characters that are kept at each end of a long string. */
 const KEPT_PER_END = 2_000;

@@ -70,8 +70,8 @@ export interface BackoffSettings {
 /** Returns the delay before the next attempt after `failures` failures in a row (at least 1). */
 export function backoffMs(failures: number, settings: BackoffSettings, random: { next(): number }): number {
   const { firstMs, factor, maxMs, jitter } = settings;
-  const base = Math.min(maxMs, firstMs * factor ** (failures - 1));
-  return base * (1 + jitter * (2 * random.next() - 1));
+  const baseDelayMs = Math.min(maxMs, firstMs * factor ** (failures - 1));
+  return baseDelayMs * (1 + jitter * (2 * random.next() - 1));
 }
 
 /**

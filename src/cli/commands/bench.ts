@@ -101,10 +101,10 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
   ]);
   const transport = chooseTransport(flags.transport, resolveRuntime({}));
   const clients = targets.flatMap((target) => {
-    const guarded = 'nodeId' in target ? guardedTransport(transport, expectNode(target, identity)) : transport;
+    const targetTransport = 'nodeId' in target ? guardedTransport(transport, expectNode(target, identity)) : transport;
     return Array.from(
       { length: flags.connections },
-      () => new Client(target.address, { ...identity, transport: guarded, whenDisconnected: 'fail' }),
+      () => new Client(target.address, { ...identity, transport: targetTransport, whenDisconnected: 'fail' }),
     );
   });
   try {
@@ -121,31 +121,31 @@ async function benchMethod(
   flags: BenchFlags,
 ): Promise<void> {
   const [client] = clients as readonly [Client];
-  const served = await findMethod(client, name);
-  const { kind } = served.method;
+  const servedMethod = await findMethod(client, name);
+  const { kind } = servedMethod.method;
   if (kind === 'clientStreaming' || kind === 'bidirectional')
     throw new RpcError(
       'INVALID_ARGUMENT',
       `${name} takes a stream of requests, and bench only calls methods that take one`,
     );
   const writer = new ByteWriter(1_024);
-  toDynamicMethod(served).request.encode(readArguments(args, served, flags), writer);
+  toDynamicMethod(servedMethod).request.encode(readArguments(args, servedMethod, flags), writer);
   const request = writer.take();
   const { rate, inFlight, seconds } = flags;
   if (!flags.json) {
-    const where = clients.length === 1 ? client.address : `${clients.length} connections`;
-    const load = rate === undefined ? `${inFlight} calls in flight` : `${rate} calls a second`;
+    const targetText = clients.length === 1 ? client.address : `${clients.length} connections`;
+    const loadText = rate === undefined ? `${inFlight} calls in flight` : `${rate} calls a second`;
     console.log(
       printable(
-        `${name} at ${where} over ${client.connection?.protocol?.toUpperCase()}: ${load} for ${seconds} s, ${request.length} bytes each\n`,
+        `${name} at ${targetText} over ${client.connection?.protocol?.toUpperCase()}: ${loadText} for ${seconds} s, ${request.length} bytes each\n`,
       ),
     );
   }
   const result = new BenchResult();
-  const stop = new AbortController();
+  const stopController = new AbortController();
   // On Ctrl+C, stop starting calls and print the results so far.
-  process.once('SIGINT', () => stop.abort());
-  const call = roundRobinCaller(clients, {
+  process.once('SIGINT', () => stopController.abort());
+  const timedCall = roundRobinCaller(clients, {
     method: rawMethod(name, kind),
     request,
     options: callOptions(flags),
@@ -153,8 +153,8 @@ async function benchMethod(
   });
   const startedAt = performance.now();
   const cpuBefore = process.cpuUsage();
-  const duration = { ms: 1_000 * seconds, signal: stop.signal };
-  await (rate === undefined ? keepInFlight(inFlight, duration, call) : beginAtRate(rate, duration, call));
+  const duration = { ms: 1_000 * seconds, signal: stopController.signal };
+  await (rate === undefined ? keepInFlight(inFlight, duration, timedCall) : beginAtRate(rate, duration, timedCall));
   const elapsedMs = performance.now() - startedAt;
   const statistics = result.statistics(elapsedMs / 1_000);
   console.log(flags.json ? jsonText(statistics) : printable(statisticsLines(statistics).join('\n')));
@@ -201,7 +201,7 @@ function roundRobinCaller(
     let error: RpcError | undefined;
     try {
       if (method.kind === 'unary') await client.unary(method, request, options);
-      else for await (const _ of client.stream(method, request, options));
+      else for await (const _item of client.stream(method, request, options));
     } catch (thrown) {
       error = RpcError.from(thrown);
     }
@@ -212,20 +212,20 @@ function roundRobinCaller(
 /** Closed-loop load: keeps `count` calls in flight by starting a new call whenever one ends. */
 async function keepInFlight(count: number, { ms, signal }: RunDuration, call: TimedCall): Promise<void> {
   const endAt = performance.now() + ms;
-  const keepOne = async (): Promise<void> => {
+  const callRepeatedly = async (): Promise<void> => {
     for (let now = performance.now(); now < endAt && !signal.aborted; now = performance.now()) await call(now);
   };
-  await Promise.all(Array.from({ length: count }, keepOne));
+  await Promise.all(Array.from({ length: count }, callRepeatedly));
 }
 
 /** Open-loop load: starts calls at a constant rate, whether or not earlier calls have ended. */
 async function beginAtRate(rate: number, { ms, signal }: RunDuration, call: TimedCall): Promise<void> {
   const startedAt = performance.now();
-  const total = Math.ceil((rate * ms) / 1_000);
+  const totalCalls = Math.ceil((rate * ms) / 1_000);
   const calls: Promise<void>[] = [];
-  while (calls.length < total && !signal.aborted) {
+  while (calls.length < totalCalls && !signal.aborted) {
     const now = performance.now();
-    for (let dueAt = startedAt; calls.length < total; ) {
+    for (let dueAt = startedAt; calls.length < totalCalls; ) {
       dueAt = startedAt + (1_000 * calls.length) / rate;
       if (dueAt > now) break;
       // Timers fire slightly late. That small delay is not the server's fault, so it is not counted
@@ -240,8 +240,10 @@ async function beginAtRate(rate: number, { ms, signal }: RunDuration, call: Time
 /** Whether an address is that of this machine. */
 function isLocalAddress(address: string): boolean {
   const host = parseAddress(address)?.host ?? '';
-  const own = Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map((one) => one.address));
-  return host === 'localhost' || host.startsWith('127.') || own.includes(host);
+  const ownAddresses = Object.values(networkInterfaces()).flatMap((addresses = []) =>
+    addresses.map((one) => one.address),
+  );
+  return host === 'localhost' || host.startsWith('127.') || ownAddresses.includes(host);
 }
 
 function readNumber(text: string): number {

@@ -41,9 +41,15 @@ export function methodsCommand(): Command {
 }
 
 async function printMethods(client: Client, part: string, isJson: boolean): Promise<void> {
-  const announced = (await client.methods()).filter(({ name }) => name.includes(part) && !name.startsWith('rpcnet.'));
-  const layouts = await Promise.all(announced.map(({ name }) => client.unary(layoutMethod, name)));
-  const methods = announced.map(({ name, kind }, index) => ({ name, kind, ...methodText(layouts[index]?.layout) }));
+  const announcedMethods = (await client.methods()).filter(
+    ({ name }) => name.includes(part) && !name.startsWith('rpcnet.'),
+  );
+  const layouts = await Promise.all(announcedMethods.map(({ name }) => client.unary(layoutMethod, name)));
+  const methods = announcedMethods.map(({ name, kind }, index) => ({
+    name,
+    kind,
+    ...methodText(layouts[index]?.layout),
+  }));
   if (isJson) console.log(jsonText({ methods }));
   else for (const method of methods) console.log(lineText(signatureText(method.name, method.kind, method)));
   if (methods.length > 0 || isJson) return;
@@ -130,22 +136,22 @@ async function callMethod(
   const { kind } = served.method;
   const method = toDynamicMethod(served);
   const takesStream = kind === 'clientStreaming' || kind === 'bidirectional';
-  const upload = takesStream && served.layout !== undefined ? uploadLayoutOf(served.layout) : undefined;
-  const readsLines = takesStream && upload === undefined && args.length === 0 && flags.file === undefined;
-  const readOne = (): unknown => {
+  const uploadLayout = takesStream && served.layout !== undefined ? uploadLayoutOf(served.layout) : undefined;
+  const readsLines = takesStream && uploadLayout === undefined && args.length === 0 && flags.file === undefined;
+  const readSingleRequest = (): unknown => {
     const value = readArguments(args, served, flags);
     // Encode the request once before the call, so that a value of the wrong type is reported as a
     // usage error and not as a failed call.
     method.request.encode(value, new ByteWriter(1_024));
     return value;
   };
-  const request = upload
-    ? readUpload(served, upload, { args, flags })
+  const request = uploadLayout
+    ? readUpload(served, uploadLayout, { args, flags })
     : readsLines
       ? readLines(served)
       : takesStream
-        ? [readOne()]
-        : readOne();
+        ? [readSingleRequest()]
+        : readSingleRequest();
   const options: CallOptions = {
     ...callOptions(flags),
     ...(flags.verbose ? { onResponseMetadata: printMetadata } : {}),
@@ -163,7 +169,7 @@ async function callMethod(
   } finally {
     // The server may respond before all requests were read. Close standard input, which would
     // otherwise keep the process alive.
-    if (readsLines || upload) process.stdin.destroy();
+    if (readsLines || uploadLayout) process.stdin.destroy();
     if (flags.verbose) console.error(`called in ${(performance.now() - startedAt).toFixed(1)} ms`);
   }
 }
@@ -220,9 +226,9 @@ async function* readLines({ layout }: ServedLayout, source: Readable = process.s
   if (source === process.stdin && process.stdin.isTTY)
     console.error('reading requests, one JSON value a line; Ctrl+D ends them');
   // A raw method has no layout, and its lines may be arbitrary bytes, so they are not decoded.
-  const input = layout === undefined ? source : source.pipe(fromUtf16());
+  const input = layout === undefined ? source : source.pipe(utf16Transcoder());
   if (input !== source) source.once('error', (error) => input.destroy(error));
-  let number = 0;
+  let lineNumber = 0;
   for await (const line of createInterface({
     input: input.setEncoding('latin1'),
     crlfDelay: Number.POSITIVE_INFINITY,
@@ -231,7 +237,7 @@ async function* readLines({ layout }: ServedLayout, source: Readable = process.s
     const text =
       layout === undefined
         ? line
-        : decodeFile(bytes, `line ${++number} of ${source === process.stdin ? 'standard input' : 'the file'}`);
+        : decodeFile(bytes, `line ${++lineNumber} of ${source === process.stdin ? 'standard input' : 'the file'}`);
     if (/[^ \t]/.test(text)) yield layout === undefined ? bytes : parseJson(text);
   }
 }
@@ -240,7 +246,7 @@ async function* readLines({ layout }: ServedLayout, source: Readable = process.s
  * Returns a transform that converts its input to UTF-8 if the input starts with a UTF-16 byte order
  * mark. Any other input passes through unchanged.
  */
-function fromUtf16(): Transform {
+function utf16Transcoder(): Transform {
   let decoder: InstanceType<typeof TextDecoder> | undefined;
   return new Transform({
     transform(chunk: Buffer, _, done) {

@@ -63,20 +63,21 @@ async function runCerts(options: CertsOptions): Promise<void> {
 export async function writeCertificates(options: CertsOptions): Promise<readonly string[]> {
   const { out, days = 365, force = false } = options;
   if (hasKeyText(out)) throw invalidSecret('--out', 'the path of a folder, not the text of a key or certificate');
-  const wanted = wantedCertificates({ ...options, days });
+  const certificatesToIssue = wantedCertificates({ ...options, days });
   const isShared = options.node === undefined && options.client === undefined;
   const existingAuthority = isShared ? undefined : await readAuthority(out);
-  const files = [...(existingAuthority ? [] : ['ca']), ...wanted.keys()].flatMap((name) => [
+  const files = [...(existingAuthority ? [] : ['ca']), ...certificatesToIssue.keys()].flatMap((name) => [
     join(out, `${name}_cert.pem`),
     join(out, `${name}_key.pem`),
   ]);
   if (!force) await refuseExisting(files, 'add --force to overwrite, or choose another --out');
   const authority = existingAuthority ?? (await createDevelopmentAuthority({ days }));
-  const made = new Map(existingAuthority ? [] : [['ca', authority]]);
-  for (const [name, certificate] of wanted) made.set(name, { ...authority, ...(await authority.issue(certificate)) });
+  const newCertificates = new Map(existingAuthority ? [] : [['ca', authority]]);
+  for (const [name, certificate] of certificatesToIssue)
+    newCertificates.set(name, { ...authority, ...(await authority.issue(certificate)) });
   try {
     await mkdir(out, { recursive: true });
-    for (const [name, { cert, key }] of made) {
+    for (const [name, { cert, key }] of newCertificates) {
       await writeFile(join(out, `${name}_cert.pem`), cert);
       await writeKey(join(out, `${name}_key.pem`), key);
     }
@@ -97,10 +98,10 @@ function wantedCertificates({
   days,
 }: CertsOptions & { readonly days: number }): Map<string, DevelopmentCertificateOptions> {
   if (node.length + client.length === 0) return new Map([['test', { nodeId: ANY_NODE, hosts, days }]]);
-  const names = ['ca', ...[...new Set(node), ...new Set(client)].map(fileName)];
+  const fileNames = ['ca', ...[...new Set(node), ...new Set(client)].map(fileName)];
   // Compare the names case-insensitively, because some file systems ignore case.
-  const duplicateName = names.find(
-    (name, at) => names.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at,
+  const duplicateName = fileNames.find(
+    (name, at) => fileNames.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at,
   );
   if (duplicateName !== undefined)
     throw new RpcError(
@@ -126,14 +127,14 @@ function fileName(name: string): string {
  * @throws RpcError `FAILED_PRECONDITION` if the authority's key is missing
  */
 async function readAuthority(out: string): Promise<DevelopmentAuthority | undefined> {
-  const [cert, key] = ['ca_cert.pem', 'ca_key.pem'].map((name) => join(out, name)) as [string, string];
-  if (!(await exists(cert))) return undefined;
-  if (!(await exists(key)))
+  const [certPath, key] = ['ca_cert.pem', 'ca_key.pem'].map((name) => join(out, name)) as [string, string];
+  if (!(await pathExists(certPath))) return undefined;
+  if (!(await pathExists(key)))
     throw new RpcError(
       'FAILED_PRECONDITION',
-      `${key} is missing, so ${cert} cannot sign; put it back, or choose another --out for a new authority`,
+      `${key} is missing, so ${certPath} cannot sign; put it back, or choose another --out for a new authority`,
     );
-  return authorityOf({ cert: await readFile(cert, 'latin1'), key: await readFile(key, 'latin1') });
+  return authorityOf({ cert: await readFile(certPath, 'latin1'), key: await readFile(key, 'latin1') });
 }
 
 /**
@@ -142,19 +143,22 @@ async function readAuthority(out: string): Promise<DevelopmentAuthority | undefi
  * @throws RpcError `ALREADY_EXISTS`
  */
 export async function refuseExisting(paths: readonly string[], advice: string): Promise<void> {
-  const found = await Promise.all(paths.map(async (path) => ((await exists(path)) ? path : undefined)));
-  const existing = found.filter((path) => path !== undefined);
-  if (existing.length === 0) return;
-  throw new RpcError('ALREADY_EXISTS', `${existing.join(', ')} exist${existing.length === 1 ? 's' : ''}; ${advice}`);
+  const pathsIfExisting = await Promise.all(paths.map(async (path) => ((await pathExists(path)) ? path : undefined)));
+  const existingPaths = pathsIfExisting.filter((path) => path !== undefined);
+  if (existingPaths.length === 0) return;
+  throw new RpcError(
+    'ALREADY_EXISTS',
+    `${existingPaths.join(', ')} exist${existingPaths.length === 1 ? 's' : ''}; ${advice}`,
+  );
 }
 
 /** The error for a folder in which files cannot be written. */
 export function cannotWrite(folder: string, cause: unknown, advice: string): RpcError {
-  const why = cause instanceof Error ? cause.message : String(cause);
-  return new RpcError('FAILED_PRECONDITION', `cannot write to ${folder}: ${why}; ${advice}`, { cause });
+  const causeMessage = cause instanceof Error ? cause.message : String(cause);
+  return new RpcError('FAILED_PRECONDITION', `cannot write to ${folder}: ${causeMessage}; ${advice}`, { cause });
 }
 
-async function exists(path: string): Promise<boolean> {
+async function pathExists(path: string): Promise<boolean> {
   try {
     await stat(path);
     return true;
@@ -177,8 +181,8 @@ async function writeKey(path: string, key: string): Promise<void> {
 
 function parseDays(text: string): number {
   const days = Number(text);
-  if (Number.isInteger(days) && days >= 1 && days <= MAX_DAYS) return days;
-  throw new InvalidArgumentError(`Expected a whole number of days from 1 to ${MAX_DAYS}.`);
+  if (Number.isInteger(days) && days >= 1 && days <= MAX_VALIDITY_DAYS) return days;
+  throw new InvalidArgumentError(`Expected a whole number of days from 1 to ${MAX_VALIDITY_DAYS}.`);
 }
 
-const MAX_DAYS = 36_500;
+const MAX_VALIDITY_DAYS = 36_500;

@@ -137,9 +137,9 @@ interface NodesFlags extends ClusterFlags {
 }
 
 function nodesCommand(): Command {
-  const json =
+  const jsonShapeHelp =
     '{"seenBy","nodes":[{"nodeId","state","address","tags","services","load","seenMsAgo"}],"hasQuorum","security"}';
-  return operatorCommand<NodesFlags>('nodes', { json }, async ({ client, options, flags }) => {
+  return operatorCommand<NodesFlags>('nodes', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
     const status = await client.unary(viewMethod, '', options);
     const { tag, state, expect = 0 } = flags;
     const nodes = status.nodes
@@ -151,9 +151,9 @@ function nodesCommand(): Command {
       console.log(
         [...tableLines(nodeRows(nodes, status.seenBy), paintForOutput), '', lineText(summaryText(status))].join('\n'),
       );
-    const alive = countOf(nodes, 'alive');
-    if (alive >= expect) return;
-    console.error(`expected ${expect} nodes alive, found ${alive}`);
+    const aliveCount = countOf(nodes, 'alive');
+    if (aliveCount >= expect) return;
+    console.error(`expected ${expect} nodes alive, found ${aliveCount}`);
     throw new ProblemFound();
   })
     .description('List the nodes.')
@@ -174,17 +174,17 @@ interface StatFlags extends ClusterFlags {
 }
 
 function statCommand(): Command {
-  const json =
+  const jsonShapeHelp =
     '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
     '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
     '"avoided":[{"nodeId","by"}]}';
-  return operatorCommand<StatFlags>('stat', { json }, async ({ client, options, flags }) => {
-    let before = await sample(client, options, flags.node);
+  return operatorCommand<StatFlags>('stat', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
+    let previousSample = await sampleCluster(client, options, flags.node);
     do {
       await sleep(SAMPLE_INTERVAL_MS);
-      const after = await sample(client, options, flags.node);
-      const statistics = statisticsBetween(before, after, flags.method);
-      before = after;
+      const currentSample = await sampleCluster(client, options, flags.node);
+      const statistics = statisticsBetween(previousSample, currentSample, flags.method);
+      previousSample = currentSample;
       if (flags.watch && process.stdout.isTTY) {
         cursorTo(process.stdout, 0, 0);
         clearScreenDown(process.stdout);
@@ -220,7 +220,7 @@ server's failures, so --node with the name of a sidecar does not show them.
 Unless metrics are on, nodes count calls only while they are asked, and for a
 minute after. A cancelled call is no failure.`;
 
-interface Sample {
+interface ClusterSample {
   readonly nodes: readonly NodeStatus[];
   readonly reports: readonly CallReport[];
 }
@@ -235,7 +235,7 @@ interface ClusterStatistics {
  * Fetches the call counters of all active nodes, or of the node `only`. When all nodes are queried,
  * unresponsive ones are skipped; `rpcnet cluster check` lists those.
  */
-async function sample(client: Client, options: CallOptions, only: string | undefined): Promise<Sample> {
+async function sampleCluster(client: Client, options: CallOptions, only: string | undefined): Promise<ClusterSample> {
   const status = await client.unary(viewMethod, '', options);
   const responses = await askEach(only === undefined ? activeNodeIds(status) : [only], async (nodeId) => {
     try {
@@ -255,37 +255,39 @@ async function sample(client: Client, options: CallOptions, only: string | undef
  * Computes the statistics between two samples. Only methods whose names contain `wanted` are
  * included, together with their services.
  */
-function statisticsBetween(before: Sample, { nodes, reports }: Sample, wanted = ''): ClusterStatistics {
-  const earlier = new Map(before.reports.map((report) => [report.nodeId, report]));
-  const pairs = reports.map((report) => [earlier.get(report.nodeId) ?? report, report] as const);
-  const reported = new Map(pairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
-  const made = reports.flatMap((report) => report.made);
-  const correct = withGatewayFailures(pairs.flatMap(([first, last]) => outgoingRatesBetween(first, last)));
+function statisticsBetween(before: ClusterSample, { nodes, reports }: ClusterSample, wanted = ''): ClusterStatistics {
+  const earlierReports = new Map(before.reports.map((report) => [report.nodeId, report]));
+  const reportPairs = reports.map((report) => [earlierReports.get(report.nodeId) ?? report, report] as const);
+  const reported = new Map(reportPairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
+  const outgoingCalls = reports.flatMap((report) => report.made);
+  const addGatewayFailures = withGatewayFailures(
+    reportPairs.flatMap(([first, last]) => outgoingRatesBetween(first, last)),
+  );
   const matchingServices = new Set(
     reports.flatMap(({ methods }) =>
       methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name)),
     ),
   );
-  const servicesByNode = servicesOfNodes(nodes, reported, made);
+  const servicesByNode = servicesOfNodes(nodes, reported, outgoingCalls);
   return {
     // A service without workers reports no methods, so also match the filter against the service's
     // name.
     services: serviceRates(servicesByNode).filter(
       ({ name }) => matchingServices.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
     ),
-    methods: pairs
-      .flatMap(([first, last]) => ratesBetween(first, last, correct))
+    methods: reportPairs
+      .flatMap(([first, last]) => ratesBetween(first, last, addGatewayFailures))
       .filter(({ method }) => method.includes(wanted)),
     avoided: [...ejectedWorkers(servicesByNode)].map(([nodeId, by]) => ({ nodeId, by })),
   };
 }
 
 function statText({ services, methods, avoided }: ClusterStatistics): string {
-  const isWaiting = services.some(({ waitingCalls }) => waitingCalls > 0);
-  const nothing = `${isWaiting ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
+  const hasWaitingCalls = services.some(({ waitingCalls }) => waitingCalls > 0);
+  const noCallsText = `${hasWaitingCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
   return [
     ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
-    ...(methods.length === 0 ? [nothing] : tableLines(rateRows(methods), paintForOutput)),
+    ...(methods.length === 0 ? [noCallsText] : tableLines(rateRows(methods), paintForOutput)),
     ...(avoided.length === 0 ? [] : ['']),
     ...avoided.map(({ nodeId, by }) => paintForOutput(lineText(`${nodeId} is avoided by ${by.join(', ')}`), 'warning')),
   ].join('\n');
@@ -302,11 +304,12 @@ export async function askEach<T>(
   ask: (nodeId: string) => Promise<T>,
 ): Promise<readonly T[]> {
   const responses: T[] = [];
-  const queue = [...nodeIds.entries()];
-  const askNext = async (): Promise<void> => {
-    for (let next = queue.shift(); next !== undefined; next = queue.shift()) responses[next[0]] = await ask(next[1]);
+  const pendingNodes = [...nodeIds.entries()];
+  const askNextNodes = async (): Promise<void> => {
+    for (let nextNode = pendingNodes.shift(); nextNode !== undefined; nextNode = pendingNodes.shift())
+      responses[nextNode[0]] = await ask(nextNode[1]);
   };
-  await Promise.all(Array.from({ length: MAX_CONCURRENT_QUERIES }, askNext));
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_QUERIES }, askNextNodes));
   return responses;
 }
 
@@ -321,16 +324,16 @@ function watchCommand(): Command {
 }
 
 function checkCommand(): Command {
-  const json = '{"answered","asked","problems":["…"]}';
-  return operatorCommand('check', { json }, async ({ client, options, flags }) => {
-    const active = activeNodeIds(await client.unary(viewMethod, '', options));
-    const checked = await askEach(active, (nodeId) => checkNode(client, nodeId, options));
-    const problems = problemsIn(checked, Date.now());
-    const answered = checked.filter((node) => node.status !== undefined).length;
-    if (flags.json) console.log(jsonText({ answered, asked: active.length, problems }));
+  const jsonShapeHelp = '{"answered","asked","problems":["…"]}';
+  return operatorCommand('check', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
+    const activeIds = activeNodeIds(await client.unary(viewMethod, '', options));
+    const checkedNodes = await askEach(activeIds, (nodeId) => checkNode(client, nodeId, options));
+    const problems = problemsIn(checkedNodes, Date.now());
+    const answeredCount = checkedNodes.filter((node) => node.status !== undefined).length;
+    if (flags.json) console.log(jsonText({ answered: answeredCount, asked: activeIds.length, problems }));
     else {
       console.log(
-        `${answered} of ${active.length} nodes answered; ${problems.length === 0 ? 'all agree' : 'problems:'}`,
+        `${answeredCount} of ${activeIds.length} nodes answered; ${problems.length === 0 ? 'all agree' : 'problems:'}`,
       );
       for (const problem of problems) console.log(lineText(`  ${problem}`));
     }
@@ -375,8 +378,10 @@ function tagCommand(): Command {
       const [nodeId, ...changes] = operator.args;
       if (nodeId === undefined || changes.length === 0)
         throw new RpcError('INVALID_ARGUMENT', 'expected a node and its new tags, for example worker-1 role=worker');
-      const given = changes.reduce<Tags>((tags, change) => readTag(change, tags), {});
-      const tags = Object.fromEntries(Object.entries(given).map(([key, value]) => [key, value === '' ? null : value]));
+      const requestedTags = changes.reduce<Tags>((tags, change) => readTag(change, tags), {});
+      const tags = Object.fromEntries(
+        Object.entries(requestedTags).map(([key, value]) => [key, value === '' ? null : value]),
+      );
       const now = await changeNode(operator, nodeId, { method: tagMethod, request: tags });
       console.log(operator.flags.json ? jsonText(now) : lineText(`${nodeId}: ${tagsText(now) || 'no tags'}`));
     },
@@ -385,7 +390,7 @@ function tagCommand(): Command {
   );
 }
 
-interface DrillFlags extends ActFlags {
+interface DrillFlags extends ActionFlags {
   readonly seconds: number;
   readonly slow?: number;
 }
@@ -430,21 +435,21 @@ async function changeNode<TRequest, TResponse>(
       'NOT_FOUND',
       `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`,
     );
-  const owner = await connectAsOperator(node, identity, flags);
+  const nodeClient = await connectAsOperator(node, identity, flags);
   try {
-    return await owner.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
+    return await nodeClient.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
   } finally {
-    await owner.close();
+    await nodeClient.close();
   }
 }
 
-interface ActFlags extends ClusterFlags {
+interface ActionFlags extends ClusterFlags {
   readonly reason?: string;
   readonly yes?: true;
 }
 
 function expelCommand(): Command {
-  return actCommand('expel', ' NODE', ([nodeId = ''], { reason = '' }) => ({
+  return actionCommand('expel', ' NODE', ([nodeId = ''], { reason = '' }) => ({
     action: { kind: 'expel', nodeId, reason },
     question: `Expel ${nodeId}? The other nodes will refuse it and its certificate.`,
     done: `${nodeId} is expelled`,
@@ -454,7 +459,7 @@ function expelCommand(): Command {
 }
 
 function readmitCommand(): Command {
-  return actCommand('readmit', ' NODE', ([nodeId = '']) => ({
+  return actionCommand('readmit', ' NODE', ([nodeId = '']) => ({
     action: { kind: 'readmit', nodeId },
     question: `Let ${nodeId} join again?`,
     done: `${nodeId} may join again after a restart`,
@@ -462,7 +467,7 @@ function readmitCommand(): Command {
 }
 
 function rotateKeyCommand(): Command {
-  return actCommand('rotate-key', '', () => ({
+  return actionCommand('rotate-key', '', () => ({
     action: { kind: 'rotateKey' },
     question: 'Replace the gossip key of all nodes?',
     done: 'The gossip key was replaced',
@@ -475,12 +480,12 @@ interface PlannedAction {
   readonly done: string;
 }
 
-function actCommand(
+function actionCommand(
   name: string,
   usage: string,
-  plan: (args: readonly string[], flags: ActFlags) => PlannedAction,
+  plan: (args: readonly string[], flags: ActionFlags) => PlannedAction,
 ): Command {
-  return operatorCommand<ActFlags>(
+  return operatorCommand<ActionFlags>(
     name,
     { usage, json: '{"confirmed","unreached":["…"]}' },
     async ({ client, changing, flags, args }) => {
@@ -517,15 +522,18 @@ function actCommand(
  */
 export function expectNodes(args: readonly string[], count: 0 | 1): void {
   if (args.length === count) return;
-  const expected = count === 0 ? 'nothing' : 'one node';
-  throw new RpcError('INVALID_ARGUMENT', `expected ${expected} after the address, got ${args.join(' ') || 'nothing'}`);
+  const expectedText = count === 0 ? 'nothing' : 'one node';
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `expected ${expectedText} after the address, got ${args.join(' ') || 'nothing'}`,
+  );
 }
 
 /**
  * Asks the user for confirmation, and ends the command unless the user types yes. Does nothing with
  * `--yes`, or if standard input is not a terminal.
  */
-async function confirm(question: string, { yes }: ActFlags): Promise<void> {
+async function confirm(question: string, { yes }: ActionFlags): Promise<void> {
   if (yes || !process.stdin.isTTY) return;
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {

@@ -21,21 +21,25 @@ export function debugCommand(): Command {
     { json: '{"file","nodes","problems":["…"]}' },
     async ({ client, options, flags, args }) => {
       expectNodes(args, 0);
-      const ask = <T>(method: MethodDescriptor<string, T>, nodeId: string): Promise<unknown> =>
+      const askNode = <T>(method: MethodDescriptor<string, T>, nodeId: string): Promise<unknown> =>
         client.unary(method, nodeId, options).catch((error: unknown) => ({ error: RpcError.from(error).message }));
       const nodeIds = activeNodeIds(await client.unary(viewMethod, '', options));
       // A node without metrics starts counting calls only when it is asked for a report. So request
       // a first report, wait, and keep the second one.
-      await askEach(nodeIds, (nodeId) => ask(reportMethod, nodeId));
+      await askEach(nodeIds, (nodeId) => askNode(reportMethod, nodeId));
       await sleep(SAMPLE_INTERVAL_MS);
       const nodes = await askEach(nodeIds, async (nodeId) => {
-        const checked = await checkNode(client, nodeId, options);
-        if (checked.status === undefined) return checked;
-        return { ...checked, settings: await ask(settingsMethod, nodeId), report: await ask(reportMethod, nodeId) };
+        const checkedNode = await checkNode(client, nodeId, options);
+        if (checkedNode.status === undefined) return checkedNode;
+        return {
+          ...checkedNode,
+          settings: await askNode(settingsMethod, nodeId),
+          report: await askNode(reportMethod, nodeId),
+        };
       });
       const problems = problemsIn(nodes, Date.now());
-      const text = jsonText({ date: new Date(), version: VERSION, problems, nodes }, 'indented');
-      await writeFile(flags.out, `${text}\n`).catch((cause) =>
+      const reportJson = jsonText({ date: new Date(), version: VERSION, problems, nodes }, 'indented');
+      await writeFile(flags.out, `${reportJson}\n`).catch((cause) =>
         Promise.reject(cannotWrite(flags.out, cause, 'choose another --out')),
       );
       if (flags.json) return console.log(jsonText({ file: flags.out, nodes: nodes.length, problems }));

@@ -38,8 +38,8 @@ export async function runGenerate(args: readonly string[], environment: Generate
     const report = new Report(environment, flags.json === true, environment.color === true ? 'color' : 'plain');
     try {
       exitCode = await (flags.watch === true
-        ? watch(flags, environment, report)
-        : runOnce(flags, environment.cwd, report));
+        ? watchAndGenerate(flags, environment, report)
+        : generateOnce(flags, environment.cwd, report));
     } catch (error) {
       exitCode = report.failure(RpcError.from(error));
     }
@@ -104,7 +104,7 @@ export function createGenerateCommand(): Command {
     .option('--json', 'print each result as one line of JSON');
 }
 
-async function runOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
+async function generateOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
   const { options } = await optionsFor(flags, cwd);
   const { checkBreaking: against } = flags;
   if (against === undefined)
@@ -112,7 +112,7 @@ async function runOnce(flags: GenerateFlags, cwd: string, report: Report): Promi
   return report.changes(await checkBreaking({ ...options, ...(against === true ? {} : { against }) }));
 }
 
-async function watch(
+async function watchAndGenerate(
   flags: GenerateFlags,
   { cwd, print, untilInterrupted }: GenerateEnvironment,
   report: Report,
@@ -120,16 +120,16 @@ async function watch(
   // Read the options once before watching, so that an invalid command line ends the command at
   // once.
   const { configPath } = await optionsFor(flags, cwd);
-  let isFirst = true;
+  let isFirstRun = true;
   await watchDefinitions({
     options: async () => (await optionsFor(flags, cwd)).options,
     alsoWatch: configPath === undefined ? [] : [configPath],
     signal: untilInterrupted?.() ?? new AbortController().signal,
     onResult: (result) => {
-      report.generated(result, isFirst ? 'once' : 'again');
-      if (isFirst && flags.json !== true)
+      report.generated(result, isFirstRun ? 'once' : 'again');
+      if (isFirstRun && flags.json !== true)
         print(`watching ${pluralize(result.sources.length, 'file')}; press Ctrl+C to stop`);
-      isFirst = false;
+      isFirstRun = false;
     },
     onError: (error) => report.failure(error),
   });
@@ -142,14 +142,14 @@ async function optionsFor(
   cwd: string,
 ): Promise<{ readonly options: GenerateOptions; readonly configPath: string | undefined }> {
   const config = await loadConfig({ cwd, ...(flags.config === undefined ? {} : { path: flags.config }) });
-  const own: Partial<GenerateOptions> = Object.fromEntries(
+  const flagOptions: Partial<GenerateOptions> = Object.fromEntries(
     Object.entries(flags).filter(([name]) => Object.hasOwn(GENERATE_OPTIONS, name)),
   );
-  const { input, ...others } = { ...config?.settings, ...own };
+  const { input, ...others } = { ...config?.settings, ...flagOptions };
   if (input !== undefined) return { options: { ...others, input, cwd }, configPath: config?.path };
-  const place =
+  const configHint =
     config === undefined ? 'or write a rpcnet.config.json' : `or as 'input' in ${relative(cwd, config.path)}`;
-  throw new RpcError('INVALID_ARGUMENT', `no input: name definitions with --input, ${place}`);
+  throw new RpcError('INVALID_ARGUMENT', `no input: name definitions with --input, ${configHint}`);
 }
 
 /**
@@ -158,12 +158,12 @@ async function optionsFor(
  */
 class Report {
   readonly #output: CommandOutput;
-  readonly #json: boolean;
+  readonly #isJson: boolean;
   readonly #style: DiagnosticStyle;
 
   constructor(output: CommandOutput, json: boolean, style: DiagnosticStyle) {
     this.#output = output;
-    this.#json = json;
+    this.#isJson = json;
     this.#style = style;
   }
 
@@ -173,17 +173,17 @@ class Report {
    */
   generated(result: GenerateResult, run: 'once' | 'check' | 'again'): number {
     const { diagnostics, warnings, stale, missing, orphaned } = result;
-    if (!this.#json)
+    if (!this.#isJson)
       for (const warning of warnings) this.#output.printError(formatDiagnostic(warning, warning.file, this.#style));
     const isOutdated = run === 'check' && stale.length + missing.length + orphaned.length > 0;
-    return this.#finish(diagnostics.length > 0 || isOutdated ? 1 : 0, result, () =>
-      run === 'check' ? this.#printCheck(result) : this.#printWritten(result, run === 'again'),
+    return this.#finishReport(diagnostics.length > 0 || isOutdated ? 1 : 0, result, () =>
+      run === 'check' ? this.#printCheck(result) : this.#printWrittenFiles(result, run === 'again'),
     );
   }
 
   changes(result: CheckBreakingResult): number {
     const { diagnostics, changes, isBreaking } = result;
-    return this.#finish(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
+    return this.#finishReport(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
       if (isBreaking)
@@ -194,21 +194,25 @@ class Report {
 
   failure(error: RpcError): number {
     const { code, message } = error;
-    if (this.#json) this.#output.print(JSON.stringify({ ok: false, error: { code, message } }));
+    if (this.#isJson) this.#output.print(JSON.stringify({ ok: false, error: { code, message } }));
     else this.#output.printError(failureText(error));
     return 2;
   }
 
-  #finish(exitCode: number, result: { readonly diagnostics: readonly Diagnostic[] }, printText: () => void): number {
+  #finishReport(
+    exitCode: number,
+    result: { readonly diagnostics: readonly Diagnostic[] },
+    printText: () => void,
+  ): number {
     const { diagnostics } = result;
-    if (this.#json) this.#output.print(JSON.stringify({ ok: exitCode === 0, ...result }));
+    if (this.#isJson) this.#output.print(JSON.stringify({ ok: exitCode === 0, ...result }));
     else if (diagnostics.length === 0) printText();
     else {
       for (const diagnostic of diagnostics)
         this.#output.printError(formatDiagnostic(diagnostic, diagnostic.file, this.#style));
-      const files = new Set(diagnostics.map(({ file }) => file)).size;
+      const fileCount = new Set(diagnostics.map(({ file }) => file)).size;
       this.#output.printError(
-        `${pluralize(diagnostics.length, 'error')}${files === 1 ? '' : ` in ${files} files`}; nothing was written`,
+        `${pluralize(diagnostics.length, 'error')}${fileCount === 1 ? '' : ` in ${fileCount} files`}; nothing was written`,
       );
     }
     return exitCode;
@@ -218,14 +222,14 @@ class Report {
     const { print, printError } = this.#output;
     for (const [state, paths] of Object.entries({ stale, missing, orphaned }))
       for (const path of paths) printError(printable(`${state}: ${path}`));
-    const outdated = stale.length + missing.length;
-    if (outdated > 0) printError(`${pluralize(outdated, 'file')} out of date: run rpcnet-gen again`);
+    const outdatedCount = stale.length + missing.length;
+    if (outdatedCount > 0) printError(`${pluralize(outdatedCount, 'file')} out of date: run rpcnet-gen again`);
     if (orphaned.length > 0)
       printError(`${pluralize(orphaned.length, 'file')} no longer generated: delete, or run with --prune`);
-    if (outdated + orphaned.length === 0) print(`${pluralize(files.length, 'generated file')} up to date`);
+    if (outdatedCount + orphaned.length === 0) print(`${pluralize(files.length, 'generated file')} up to date`);
   }
 
-  #printWritten({ files, written, removed, orphaned }: GenerateResult, isAgain: boolean): void {
+  #printWrittenFiles({ files, written, removed, orphaned }: GenerateResult, isAgain: boolean): void {
     const { print, printError } = this.#output;
     for (const file of written) print(printable(file));
     for (const file of removed) print(printable(`${file} (removed)`));

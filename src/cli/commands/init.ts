@@ -33,10 +33,12 @@ interface InitOptions {
 }
 
 async function runInit(folder: string, { template, install, json }: InitOptions): Promise<void> {
-  const files = [...(await filesIn('shared')), ...(await filesIn(template))].map(({ path, source }) => ({
-    path: join(folder, path),
-    source,
-  }));
+  const files = [...(await listTemplateFiles('shared')), ...(await listTemplateFiles(template))].map(
+    ({ path, source }) => ({
+      path: join(folder, path),
+      source,
+    }),
+  );
   const advice = 'choose an empty folder';
   await refuseExisting([...files.map(({ path }) => path), join(folder, 'certs')], advice);
   try {
@@ -52,15 +54,15 @@ async function runInit(folder: string, { template, install, json }: InitOptions)
   await generate({ input: 'src', cwd: folder });
   if (!json) console.log(`wrote ${files.length} files, certificates and generated code to ${resolve(folder)}`);
   if (install) await installDependencies(folder, { print: !json });
-  const steps = [
-    ...(resolve(folder) === process.cwd() ? [] : [`cd ${quoted(folder)}`]),
+  const nextSteps = [
+    ...(resolve(folder) === process.cwd() ? [] : [`cd ${quotePath(folder)}`]),
     ...(install ? [] : ['npm install']),
     'npm start',
   ];
   console.log(
     json
-      ? JSON.stringify({ folder: resolve(folder), next: steps })
-      : `Next:\n${steps.map((step) => `  ${step}`).join('\n')}`,
+      ? JSON.stringify({ folder: resolve(folder), next: nextSteps })
+      : `Next:\n${nextSteps.map((step) => `  ${step}`).join('\n')}`,
   );
 }
 
@@ -70,13 +72,13 @@ interface TemplateFile {
   readonly source: string;
 }
 
-async function filesIn(template: string): Promise<TemplateFile[]> {
-  const folder = join(PACKAGE, 'templates', template);
+async function listTemplateFiles(template: string): Promise<TemplateFile[]> {
+  const folder = join(PACKAGE_DIRECTORY, 'templates', template);
   const entries = await readdir(folder, { recursive: true, withFileTypes: true });
-  const sources = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
+  const sourcePaths = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
   // npm omits files named `.gitignore` from packages, so the template stores that file without the
   // dot.
-  return sources.map((source) => ({ path: relative(folder, source).replace(/^gitignore$/, '.gitignore'), source }));
+  return sourcePaths.map((source) => ({ path: relative(folder, source).replace(/^gitignore$/, '.gitignore'), source }));
 }
 
 /**
@@ -84,18 +86,18 @@ async function filesIn(template: string): Promise<TemplateFile[]> {
  * built with.
  */
 async function addDependencies(folder: string): Promise<void> {
-  const manifest = await readJson<Manifest>(join(PACKAGE, 'package.json'));
+  const manifest = await readJson<PackageManifest>(join(PACKAGE_DIRECTORY, 'package.json'));
   const { version, devDependencies } = manifest;
   const path = join(folder, 'package.json');
-  const project = {
+  const projectManifest = {
     ...(await readJson<object>(path)),
     dependencies: { rpcnet: (await isFromRegistry()) ? `^${version}` : await copyPackage(folder, manifest) },
     devDependencies: { '@types/node': devDependencies['@types/node'], typescript: `^${devDependencies.typescript}` },
   };
-  await writeFile(path, `${JSON.stringify(project, undefined, 2)}\n`);
+  await writeFile(path, `${JSON.stringify(projectManifest, undefined, 2)}\n`);
 }
 
-interface Manifest {
+interface PackageManifest {
   readonly version: string;
   readonly files: readonly string[];
   readonly devDependencies: { readonly '@types/node': string; readonly typescript: string };
@@ -106,8 +108,8 @@ interface Manifest {
  * in `node_modules/.package-lock.json`.
  */
 async function isFromRegistry(): Promise<boolean> {
-  const lock = await readJson<Lock>(join(PACKAGE, '..', '.package-lock.json')).catch(() => undefined);
-  return /^https?:.*\/-\/rpcnet-/.test(lock?.packages?.['node_modules/rpcnet']?.resolved ?? '');
+  const lockFile = await readJson<Lock>(join(PACKAGE_DIRECTORY, '..', '.package-lock.json')).catch(() => undefined);
+  return /^https?:.*\/-\/rpcnet-/.test(lockFile?.packages?.['node_modules/rpcnet']?.resolved ?? '');
 }
 
 interface Lock {
@@ -118,18 +120,18 @@ interface Lock {
  * Packs this copy of RpcNet into a tarball in the project, so that the project can install it
  * without a registry, even in a container image. Returns the dependency specifier for the tarball.
  */
-async function copyPackage(folder: string, { version, files }: Manifest): Promise<string> {
+async function copyPackage(folder: string, { version, files }: PackageManifest): Promise<string> {
   // Pack from a temporary copy. pnpm installs identical files as hard links, which npm would pack
   // as links and then fail to unpack.
-  const copy = await mkdtemp(join(tmpdir(), 'rpcnet-'));
+  const tempDirectory = await mkdtemp(join(tmpdir(), 'rpcnet-'));
   try {
-    const paths = ['package.json', ...files].filter((path) => existsSync(join(PACKAGE, path)));
-    for (const path of paths) await cp(join(PACKAGE, path), join(copy, path), { recursive: true });
+    const paths = ['package.json', ...files].filter((path) => existsSync(join(PACKAGE_DIRECTORY, path)));
+    for (const path of paths) await cp(join(PACKAGE_DIRECTORY, path), join(tempDirectory, path), { recursive: true });
     const env = { npm_config_pack_destination: resolve(folder) };
     const advice = 'Check that npm works, then run init again in an empty folder';
-    await npm('pack --ignore-scripts --loglevel=error', { cwd: copy, env, advice });
+    await runNpm('pack --ignore-scripts --loglevel=error', { cwd: tempDirectory, env, advice });
   } finally {
-    await rm(copy, { recursive: true, force: true });
+    await rm(tempDirectory, { recursive: true, force: true });
   }
   return `file:rpcnet-${version}.tgz`;
 }
@@ -137,7 +139,7 @@ async function copyPackage(folder: string, { version, files }: Manifest): Promis
 async function installDependencies(folder: string, { print }: { readonly print: boolean }): Promise<void> {
   if (print) console.log('installing dependencies…');
   const advice = 'The files are there: run npm install, then npm start';
-  await npm('install --no-audit --no-fund --loglevel=error', { cwd: folder, print, advice });
+  await runNpm('install --no-audit --no-fund --loglevel=error', { cwd: folder, print, advice });
 }
 
 interface NpmOptions {
@@ -154,19 +156,22 @@ interface NpmOptions {
  *
  * @throws RpcError `UNAVAILABLE` when it fails
  */
-async function npm(command: string, { cwd, env, print, advice }: NpmOptions): Promise<void> {
-  const child = spawn(`npm ${command}`, {
+async function runNpm(command: string, { cwd, env, print, advice }: NpmOptions): Promise<void> {
+  const npmProcess = spawn(`npm ${command}`, {
     cwd,
     env: { ...process.env, ...env },
     shell: true,
     stdio: ['ignore', print ? 'inherit' : 'ignore', 'inherit'],
   });
-  const reason = await new Promise<string | undefined>((settle) => {
-    child.once('error', (error) => settle(error.message));
-    child.once('close', (code, signal) => settle(code === 0 ? undefined : `it ended with ${code ?? signal}`));
+  const failureReason = await new Promise<string | undefined>((settle) => {
+    npmProcess.once('error', (error) => settle(error.message));
+    npmProcess.once('close', (code, signal) => settle(code === 0 ? undefined : `it ended with ${code ?? signal}`));
   });
-  if (reason === undefined) return;
-  throw new RpcError('UNAVAILABLE', `npm ${command.split(' ')[0]} failed in ${resolve(cwd)}: ${reason}. ${advice}`);
+  if (failureReason === undefined) return;
+  throw new RpcError(
+    'UNAVAILABLE',
+    `npm ${command.split(' ')[0]} failed in ${resolve(cwd)}: ${failureReason}. ${advice}`,
+  );
 }
 
 async function readJson<T>(path: string): Promise<T> {
@@ -177,9 +182,9 @@ async function readJson<T>(path: string): Promise<T> {
  * Quotes a path for the user's shell. cmd.exe supports only double quotes, which need no escaping
  * because a Windows path cannot contain them.
  */
-function quoted(path: string): string {
+function quotePath(path: string): string {
   if (process.platform === 'win32') return /^[\w.\\/:-]+$/.test(path) ? path : `"${path}"`;
   return /^[\w./~-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
 }
 
-const PACKAGE = dirname(createRequire(import.meta.url).resolve('rpcnet/package.json'));
+const PACKAGE_DIRECTORY = dirname(createRequire(import.meta.url).resolve('rpcnet/package.json'));

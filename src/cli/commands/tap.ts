@@ -31,10 +31,10 @@ export function tapCommand(): Command {
     async (operator) => {
       expectNodes(operator.args, 0);
       const { json, count } = operator.flags;
-      let printed = 0;
+      let printedCount = 0;
       for await (const call of followCalls(operator)) {
         console.log(json ? jsonText(call) : callText(call));
-        if (++printed === count) return;
+        if (++printedCount === count) return;
       }
     },
   )
@@ -59,34 +59,35 @@ async function* followCalls({
   flags,
 }: Operator & { readonly flags: TapFlags }): AsyncGenerator<NodeCall> {
   const { method = '', failed: failedOnly = false, node } = flags;
-  const positions = new Map<string, number>();
-  const silent = new Set<string>();
-  const read = async (nodeId: string): Promise<NodeCall[]> => {
+  const positionsByNode = new Map<string, number>();
+  const silentNodeIds = new Set<string>();
+  const readNodeCalls = async (nodeId: string): Promise<NodeCall[]> => {
     try {
-      const query = { nodeId, method, failedOnly, position: positions.get(nodeId) ?? -1 };
+      const query = { nodeId, method, failedOnly, position: positionsByNode.get(nodeId) ?? -1 };
       const { calls, skipped, next } = await client.unary(tapMethod, query, options);
-      positions.set(nodeId, next);
-      silent.delete(nodeId);
+      positionsByNode.set(nodeId, next);
+      silentNodeIds.delete(nodeId);
       if (skipped > 0)
         console.error(lineText(`${nodeId}: skipped ${skipped} calls; choose fewer with --method or --failed`));
       return calls.map((call) => ({ ...call, nodeId }));
     } catch (error) {
       if (node !== undefined) throw error;
-      if (!silent.has(nodeId)) console.error(lineText(`${nodeId} did not answer: ${RpcError.from(error).message}`));
-      silent.add(nodeId);
+      if (!silentNodeIds.has(nodeId))
+        console.error(lineText(`${nodeId} did not answer: ${RpcError.from(error).message}`));
+      silentNodeIds.add(nodeId);
       return [];
     }
   };
-  for (; ; await sleep(PAUSE_MS)) {
+  for (; ; await sleep(POLL_PAUSE_MS)) {
     const nodeIds = node === undefined ? activeNodeIds(await client.unary(viewMethod, '', options)) : [node];
-    yield* (await askEach(nodeIds, read)).flat().sort((a, b) => a.atMs - b.atMs);
+    yield* (await askEach(nodeIds, readNodeCalls)).flat().sort((a, b) => a.atMs - b.atMs);
   }
 }
 
 function callText({ atMs, nodeId, method, from, code, ms }: NodeCall): string {
-  const time = paintForOutput(new Date(atMs).toTimeString().slice(0, 8), 'quiet');
-  const outcome = paintForOutput(lineText(code), code === 'OK' ? 'good' : 'bad');
-  return `${time} ${ms.toFixed(1).padStart(8)} ms  ${lineText(`${from} > ${nodeId}  ${method}`)}  ${outcome}`;
+  const timeText = paintForOutput(new Date(atMs).toTimeString().slice(0, 8), 'quiet');
+  const outcomeText = paintForOutput(lineText(code), code === 'OK' ? 'good' : 'bad');
+  return `${timeText} ${ms.toFixed(1).padStart(8)} ms  ${lineText(`${from} > ${nodeId}  ${method}`)}  ${outcomeText}`;
 }
 
-const PAUSE_MS = 500;
+const POLL_PAUSE_MS = 500;

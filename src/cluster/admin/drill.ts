@@ -25,8 +25,8 @@ export async function runDrill(
   const { kind, forMs } = options;
   const stepMs = kind === 'dead' ? forMs : options.delayMs;
   logger.warn(`DRILL: this process plays ${kind}`, { forMs, ...(kind === 'slow' ? { delayMs: stepMs } : {}) });
-  for (let leftMs = forMs; leftMs > 0; leftMs -= stepMs) {
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.min(stepMs, leftMs));
+  for (let remainingMs = forMs; remainingMs > 0; remainingMs -= stepMs) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Math.min(stepMs, remainingMs));
     await new Promise<void>((resolve) => clock.afterInput(resolve));
   }
   logger.warn('DRILL: over');

@@ -17,9 +17,9 @@ export interface LoggedEvent {
 export class EventLog {
   readonly #clock: Clock;
   /** The model servers that are not ready or not responding, by node id. */
-  readonly #conditions = new Map<string, ModelServerStatus['condition']>();
+  readonly #serverConditions = new Map<string, ModelServerStatus['condition']>();
   /** The address of the model server behind each live sidecar, by the sidecar's node id. */
-  readonly #servers = new Map<string, string>();
+  readonly #serverAddresses = new Map<string, string>();
   /**
    * The logged joins of nodes that had not announced a model server yet, with their node ids. The
    * text of such an entry is updated when the server becomes known.
@@ -39,11 +39,12 @@ export class EventLog {
   record(event: ClusterEvent): void {
     const { kind } = event;
     if ('node' in event) this.#trackSidecar(event.node);
-    if (!FREQUENT.has(kind)) this.#add(kind, this.#textOf(event));
+    if (!FREQUENT_EVENT_KINDS.has(kind)) this.#addEvent(kind, this.#describeEvent(event));
     if (event.kind === 'nodeJoined' && serverAddressOf(event.node) === undefined)
       this.#joins.set(this.#events.at(-1) as LoggedEvent, event.node.nodeId);
-    if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined) this.#renameJoin(event.node);
-    if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
+    if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined)
+      this.#renameJoinEvent(event.node);
+    if (event.kind === 'nodeReaped') this.#serverConditions.delete(event.node.nodeId);
     else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
       this.#logConditionChange(event.node);
   }
@@ -52,7 +53,7 @@ export class EventLog {
    * Rewrites the logged join of a sidecar so that it names the sidecar's model server. A sidecar
    * announces its server only just after it has joined.
    */
-  #renameJoin(node: TaggedNode): void {
+  #renameJoinEvent(node: TaggedNode): void {
     this.#events = this.#events.map((logged) =>
       this.#joins.get(logged) === node.nodeId ? { ...logged, text: eventText({ kind: 'nodeJoined', node }) } : logged,
     );
@@ -60,8 +61,8 @@ export class EventLog {
 
   #trackSidecar(node: TaggedNode & { readonly state: NodeState }): void {
     const address = serverAddressOf(node);
-    if (address !== undefined && node.state === 'alive') this.#servers.set(node.nodeId, address);
-    else this.#servers.delete(node.nodeId);
+    if (address !== undefined && node.state === 'alive') this.#serverAddresses.set(node.nodeId, address);
+    else this.#serverAddresses.delete(node.nodeId);
   }
 
   /**
@@ -69,26 +70,30 @@ export class EventLog {
    * replacement has joined. The text then names only the sidecar, so that it does not read as a
    * failure of the model server.
    */
-  #textOf(event: ClusterEvent): string {
+  #describeEvent(event: ClusterEvent): string {
     if (!('node' in event) || event.node.state === 'alive') return eventText(event);
     const address = serverAddressOf(event.node);
-    if (address === undefined || ![...this.#servers.values()].includes(address)) return eventText(event);
+    if (address === undefined || ![...this.#serverAddresses.values()].includes(address)) return eventText(event);
     return `sidecar ${eventText({ ...event, node: { ...event.node, tags: {} } })}; ${address} has another one`;
   }
 
   #logConditionChange(node: TaggedNode): void {
     const { condition = 'ready', reason } = modelServerOf(node) ?? {};
-    if (condition === (this.#conditions.get(node.nodeId) ?? 'ready')) return;
-    if (condition === 'ready') this.#conditions.delete(node.nodeId);
-    else this.#conditions.set(node.nodeId, condition);
-    this.#add('nodeTagsUpdated', `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
+    if (condition === (this.#serverConditions.get(node.nodeId) ?? 'ready')) return;
+    if (condition === 'ready') this.#serverConditions.delete(node.nodeId);
+    else this.#serverConditions.set(node.nodeId, condition);
+    this.#addEvent('nodeTagsUpdated', `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
   }
 
-  #add(kind: LoggedEvent['kind'], text: string): void {
-    this.#events = [...this.#events.slice(1 - MAX_EVENTS), { atMs: this.#clock.wallNow(), kind, text }];
+  #addEvent(kind: LoggedEvent['kind'], text: string): void {
+    this.#events = [...this.#events.slice(1 - MAX_LOGGED_EVENTS), { atMs: this.#clock.wallNow(), kind, text }];
   }
 }
 
 /** Kinds of events that are so frequent that they would push the others out of the log. */
-const FREQUENT: ReadonlySet<ClusterEvent['kind']> = new Set(['nodeTagsUpdated', 'localHealth', 'nodeReaped']);
-const MAX_EVENTS = 50;
+const FREQUENT_EVENT_KINDS: ReadonlySet<ClusterEvent['kind']> = new Set([
+  'nodeTagsUpdated',
+  'localHealth',
+  'nodeReaped',
+]);
+const MAX_LOGGED_EVENTS = 50;

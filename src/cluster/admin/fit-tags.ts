@@ -10,39 +10,42 @@ import { tagBytes } from '../swim/tags.ts';
  * services by a service named `…`.
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
-  const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node) }));
-  const unshortened = new Set<NodeInfo>();
-  let remainingBytes = MAX_BYTES;
-  for (const { node } of sized.sort((a, b) => a.rank - b.rank)) {
+  const rankedNodes = nodes.map((node) => ({
+    node,
+    rank: (isActive(node.state) ? 0 : MAX_TOTAL_TAG_BYTES) + nodeSizeBytes(node),
+  }));
+  const unshortenedNodes = new Set<NodeInfo>();
+  let remainingBytes = MAX_TOTAL_TAG_BYTES;
+  for (const { node } of rankedNodes.sort((a, b) => a.rank - b.rank)) {
     remainingBytes -= Buffer.byteLength(JSON.stringify(node.tags) + (JSON.stringify(node.services) ?? ''));
     if (remainingBytes < 0) break;
-    unshortened.add(node);
+    unshortenedNodes.add(node);
   }
-  return nodes.map((node) => (unshortened.has(node) ? node : shortened(node)));
+  return nodes.map((node) => (unshortenedNodes.has(node) ? node : withShortenedTags(node)));
 }
 
-function shortened(node: NodeInfo): NodeInfo {
-  return { ...node, tags: roleOnly(node.tags), ...(node.services?.length ? { services: ['…'] } : {}) };
+function withShortenedTags(node: NodeInfo): NodeInfo {
+  return { ...node, tags: roleTagOnly(node.tags), ...(node.services?.length ? { services: ['…'] } : {}) };
 }
 
-function roleOnly({ role }: Tags): Tags {
-  return role !== undefined && role.length <= ROLE_CHARACTERS ? { role, '…': '…' } : { '…': '…' };
+function roleTagOnly({ role }: Tags): Tags {
+  return role !== undefined && role.length <= MAX_ROLE_LENGTH ? { role, '…': '…' } : { '…': '…' };
 }
 
-function sizeOf({ tags, services = [] }: NodeInfo): number {
-  const size = sizes.get(tags) ?? tagBytes(tags);
-  sizes.set(tags, size);
-  return services.reduce((sum, name) => sum + name.length + 1, size);
+function nodeSizeBytes({ tags, services = [] }: NodeInfo): number {
+  const tagsSize = tagSizeCache.get(tags) ?? tagBytes(tags);
+  tagSizeCache.set(tags, tagsSize);
+  return services.reduce((sum, name) => sum + name.length + 1, tagsSize);
 }
 
 /**
  * Caches the size of each set of tags, because measuring all tags for each response would be slow.
  */
-const sizes = new WeakMap<Tags, number>();
+const tagSizeCache = new WeakMap<Tags, number>();
 
 /**
  * The budget for the tags and services of all nodes, as JSON. It is half of the largest message
  * that clients accept by default.
  */
-const MAX_BYTES = 2 * 1024 * 1024;
-const ROLE_CHARACTERS = 32;
+const MAX_TOTAL_TAG_BYTES = 2 * 1024 * 1024;
+const MAX_ROLE_LENGTH = 32;

@@ -5,7 +5,7 @@
 
 import { isServing, NOT_RESPONDING_TAG } from '../pool/routing/worker.ts';
 import type { Tags } from '../swim/node-info.ts';
-import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, SERVER_TAG } from './model-tags.ts';
+import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG_PREFIX, PATH_TAG_PREFIX, SERVER_TAG } from './model-tags.ts';
 
 /** A model server as operators see it. */
 export interface ModelServerStatus {
@@ -31,17 +31,18 @@ export interface TaggedNode {
 export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
   const { tags } = node;
   const address = serverAddressOf(node);
-  const models = namesAfter(MODEL_TAG, tags);
-  const names = models.length > 0 ? models : namesAfter(PATH_TAG, tags);
-  if (address === undefined && names.length === 0) return undefined;
+  const models = tagNamesAfterPrefix(MODEL_TAG_PREFIX, tags);
+  const modelsOrPaths = models.length > 0 ? models : tagNamesAfterPrefix(PATH_TAG_PREFIX, tags);
+  if (address === undefined && modelsOrPaths.length === 0) return undefined;
   const isReady = isServing(tags, MODEL_SERVICE);
   const fault = tags[FAULT_TAG];
-  const rest = names.length > SHOWN_NAMES ? ` and ${names.length - SHOWN_NAMES} more` : '';
+  const moreNamesText =
+    modelsOrPaths.length > MAX_SHOWN_NAMES ? ` and ${modelsOrPaths.length - MAX_SHOWN_NAMES} more` : '';
   return {
     ...(address === undefined ? {} : { address }),
-    models: `${cut(names.slice(0, SHOWN_NAMES).join(', '))}${rest}`,
+    models: `${truncateText(modelsOrPaths.slice(0, MAX_SHOWN_NAMES).join(', '))}${moreNamesText}`,
     condition: isReady ? (tags[NOT_RESPONDING_TAG] === undefined ? 'ready' : 'not responding') : 'not ready',
-    ...(isReady || !fault ? {} : { reason: cut(fault) }),
+    ...(isReady || !fault ? {} : { reason: truncateText(fault) }),
   };
 }
 
@@ -58,16 +59,16 @@ export function labelOf(node: TaggedNode): string {
 /** The `host:port` of a sidecar's server. */
 export function serverAddressOf({ tags }: TaggedNode): string | undefined {
   const address = tags[SERVER_TAG];
-  return address ? cut(address) : undefined;
+  return address ? truncateText(address) : undefined;
 }
 
-function namesAfter(prefix: string, tags: Tags): readonly string[] {
+function tagNamesAfterPrefix(prefix: string, tags: Tags): readonly string[] {
   return Object.keys(tags).flatMap((key) => (key.startsWith(prefix) ? [key.slice(prefix.length)] : []));
 }
 
-function cut(text: string): string {
-  return text.length > MAX_CHARACTERS ? `${text.slice(0, MAX_CHARACTERS)}…` : text;
+function truncateText(text: string): string {
+  return text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH)}…` : text;
 }
 
-const SHOWN_NAMES = 3;
-const MAX_CHARACTERS = 300;
+const MAX_SHOWN_NAMES = 3;
+const MAX_TEXT_LENGTH = 300;

@@ -9,36 +9,36 @@ export const MODEL_SERVICE = 'ModelServer';
  * A worker has the tag `model:NAME` for each of its models. The statistics of a model are reported
  * under the same name.
  */
-export const MODEL_TAG = 'model:';
+export const MODEL_TAG_PREFIX = 'model:';
 /**
  * A worker has the tag `path:PATH` for each HTTP path that was configured for it, except the three
  * standard paths for chats, completions and embeddings.
  */
-export const PATH_TAG = 'path:';
+export const PATH_TAG_PREFIX = 'path:';
 /**
  * A worker has the tag `idempotent:PATH` for each of its paths whose requests are safe to repeat.
  */
-export const IDEMPOTENT_TAG = 'idempotent:';
+export const IDEMPOTENT_TAG_PREFIX = 'idempotent:';
 /** The tag with the `host:port` of the model server behind a sidecar. */
 export const SERVER_TAG = 'modelServer';
 /** The tag that says why a server is not ready. */
 export const FAULT_TAG = 'modelServerFault';
 /** The tag of a worker whose server cannot be reached, and has sent nothing for ten seconds. */
-export const GONE_TAG = 'modelServerGone';
+export const SERVER_GONE_TAG = 'modelServerGone';
 /** The tag of a worker that gets requests only while no other worker has a free slot. */
 export const FALLBACK_TAG = 'modelServerFallback';
 /**
  * The tag of a worker whose model server is known to continue a partial assistant message at the
  * end of a chat.
  */
-export const CONTINUES_TAG = 'continuesText';
+export const CONTINUES_TEXT_TAG = 'continuesText';
 
 /**
  * Whether an entry in the statistics of services is for a model or a path. The calls of such an
  * entry are also counted under {@link MODEL_SERVICE}.
  */
 export function isModelRow(name: string): boolean {
-  return name.startsWith(MODEL_TAG) || name.startsWith(PATH_TAG);
+  return name.startsWith(MODEL_TAG_PREFIX) || name.startsWith(PATH_TAG_PREFIX);
 }
 
 /** Whether the model server with these tags is a regular server and not a fallback. */

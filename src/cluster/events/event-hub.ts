@@ -38,18 +38,18 @@ interface NodeSnapshot {
 /** Delivers membership events to listeners and to async iterators. */
 export class EventHub {
   readonly #runtime: Pick<Runtime, 'clock' | 'logger'>;
-  readonly #snapshot: () => NodeSnapshot;
+  readonly #takeSnapshot: () => NodeSnapshot;
   readonly #coalesceMs: number;
   readonly #listeners = new Set<Subscription>();
   readonly #iterators = new Set<EventIterator>();
-  #version = 0;
+  #eventVersion = 0;
   #hasEndedIterators = false;
   #isClosed = false;
 
   /** `coalesceMs` is the default for subscriptions that do not set their own value. */
   constructor(runtime: Pick<Runtime, 'clock' | 'logger'>, snapshot: () => NodeSnapshot, coalesceMs = 0) {
     this.#runtime = runtime;
-    this.#snapshot = snapshot;
+    this.#takeSnapshot = snapshot;
     this.#coalesceMs = coalesceMs;
   }
 
@@ -64,17 +64,21 @@ export class EventHub {
     expectCoalesceMs('coalesceMs', coalesceMs);
     if (this.#isClosed) return () => {};
     const { clock, logger } = this.#runtime;
-    const listen = AsyncResource.bind(listener);
-    const call = (event: ClusterEvent): void => {
+    const boundListener = AsyncResource.bind(listener);
+    const deliverEvent = (event: ClusterEvent): void => {
       // An earlier listener of the same event may have unsubscribed this listener.
-      if (this.#listeners.has(subscription)) callListener(logger, event.kind, () => listen(event));
+      if (this.#listeners.has(subscription)) callListener(logger, event.kind, () => boundListener(event));
     };
-    const window = coalesceMs > 0 ? new EventWindow({ clock, forMs: coalesceMs, deliver: call }) : undefined;
-    const subscription: Subscription = { deliver: window ? (event) => window.add(event) : call, window };
+    const coalescingWindow =
+      coalesceMs > 0 ? new EventWindow({ clock, forMs: coalesceMs, deliver: deliverEvent }) : undefined;
+    const subscription: Subscription = {
+      deliver: coalescingWindow ? (event) => coalescingWindow.add(event) : deliverEvent,
+      window: coalescingWindow,
+    };
     this.#listeners.add(subscription);
     return () => {
       this.#listeners.delete(subscription);
-      window?.clear();
+      coalescingWindow?.clear();
     };
   }
 
@@ -87,15 +91,19 @@ export class EventHub {
     expectNames('', options, { capacity: true, coalesceMs: true });
     const { capacity = 1_000, coalesceMs = this.#coalesceMs } = options;
     expectInteger('capacity', capacity, 1);
-    if (capacity > MAX_CAPACITY)
-      throw invalidArgument('capacity', `at most ${MAX_CAPACITY}, to limit the memory for a stuck reader`, capacity);
+    if (capacity > MAX_QUEUE_CAPACITY)
+      throw invalidArgument(
+        'capacity',
+        `at most ${MAX_QUEUE_CAPACITY}, to limit the memory for a stuck reader`,
+        capacity,
+      );
     expectCoalesceMs('coalesceMs', coalesceMs);
     const onClose = (): void => void this.#iterators.delete(iterator);
     const iterator = new EventIterator({
       clock: this.#runtime.clock,
       capacity,
       coalesceMs,
-      snapshot: this.#snapshot,
+      snapshot: this.#takeSnapshot,
       onClose,
     });
     if (this.#hasEndedIterators) iterator.close();
@@ -107,11 +115,11 @@ export class EventHub {
    * Delivers an event. `version` is the version of the member list after the event. Omit it for
    * events that do not change the member list.
    */
-  emit(event: MembershipEvent, version: number = this.#version): void {
-    this.#version = Math.max(this.#version, version);
-    const versioned: ClusterEvent = { ...event, version: this.#version };
-    for (const iterator of this.#iterators) iterator.push(versioned);
-    for (const { deliver } of [...this.#listeners]) deliver(versioned);
+  emit(event: MembershipEvent, version: number = this.#eventVersion): void {
+    this.#eventVersion = Math.max(this.#eventVersion, version);
+    const versionedEvent: ClusterEvent = { ...event, version: this.#eventVersion };
+    for (const iterator of this.#iterators) iterator.push(versionedEvent);
+    for (const { deliver } of [...this.#listeners]) deliver(versionedEvent);
   }
 
   /**
@@ -159,9 +167,9 @@ interface Subscription {
 }
 
 const MAX_COALESCE_MS = 60_000;
-const MAX_CAPACITY = 1_000_000;
+const MAX_QUEUE_CAPACITY = 1_000_000;
 
-interface IteratorOptions {
+interface EventIteratorOptions {
   readonly clock: Clock;
   readonly capacity: number;
   readonly coalesceMs: number;
@@ -174,22 +182,23 @@ interface IteratorOptions {
  * falls too far behind, a new snapshot replaces its unread events.
  */
 class EventIterator implements AsyncIterableIterator<ClusterEvent> {
-  readonly #options: IteratorOptions;
-  readonly #queue = new Queue<ClusterEvent>();
-  readonly #window: EventWindow | undefined;
-  #first: ClusterEvent | undefined;
+  readonly #options: EventIteratorOptions;
+  readonly #eventQueue = new Queue<ClusterEvent>();
+  readonly #coalescingWindow: EventWindow | undefined;
+  #firstEvent: ClusterEvent | undefined;
   /** The version of the last snapshot that the reader got. */
   #knownVersion: number;
-  #dropped = 0;
-  readonly #waiting: ((result: IteratorResult<ClusterEvent>) => void)[] = [];
+  #droppedCount = 0;
+  readonly #waitingReaders: ((result: IteratorResult<ClusterEvent>) => void)[] = [];
   #isClosed = false;
 
-  constructor(options: IteratorOptions) {
+  constructor(options: EventIteratorOptions) {
     this.#options = options;
     const { clock, coalesceMs: forMs } = options;
-    if (forMs > 0) this.#window = new EventWindow({ clock, forMs, deliver: (event) => this.#offer(event) });
-    this.#first = { kind: 'snapshot', ...options.snapshot() };
-    this.#knownVersion = this.#first.version;
+    if (forMs > 0)
+      this.#coalescingWindow = new EventWindow({ clock, forMs, deliver: (event) => this.#offerEvent(event) });
+    this.#firstEvent = { kind: 'snapshot', ...options.snapshot() };
+    this.#knownVersion = this.#firstEvent.version;
   }
 
   /**
@@ -197,25 +206,25 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
    * because the member list is updated before its events are delivered.
    */
   push(event: ClusterEvent): void {
-    const isKnown = event.version <= this.#knownVersion;
-    if (isKnown && isAboutPresence(event)) return;
-    const fresh = isKnown ? { ...event, version: this.#knownVersion } : event;
-    if (this.#window) this.#window.add(fresh);
-    else this.#offer(fresh);
+    const isKnownVersion = event.version <= this.#knownVersion;
+    if (isKnownVersion && isAboutPresence(event)) return;
+    const adjustedEvent = isKnownVersion ? { ...event, version: this.#knownVersion } : event;
+    if (this.#coalescingWindow) this.#coalescingWindow.add(adjustedEvent);
+    else this.#offerEvent(adjustedEvent);
   }
 
   next(): Promise<IteratorResult<ClusterEvent>> {
-    const event = this.#takeDropped() ?? this.#takeFirst() ?? this.#queue.shift();
+    const event = this.#takeDroppedEvent() ?? this.#takeFirstEvent() ?? this.#eventQueue.shift();
     if (event) return Promise.resolve({ value: event, done: false });
     if (this.#isClosed) return Promise.resolve({ value: undefined, done: true });
-    return new Promise((resolve) => this.#waiting.push(resolve));
+    return new Promise((resolve) => this.#waitingReaders.push(resolve));
   }
 
   return(): Promise<IteratorResult<ClusterEvent>> {
-    this.#window?.clear();
-    this.#queue.clear();
-    this.#first = undefined;
-    this.#dropped = 0;
+    this.#coalescingWindow?.clear();
+    this.#eventQueue.clear();
+    this.#firstEvent = undefined;
+    this.#droppedCount = 0;
     this.close();
     return Promise.resolve({ value: undefined, done: true });
   }
@@ -223,45 +232,46 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
   /** Accepts no more events. Events that are already queued can still be read. */
   close(): void {
     if (this.#isClosed) return;
-    this.#window?.flush();
+    this.#coalescingWindow?.flush();
     this.#isClosed = true;
     this.#options.onClose();
-    for (const resolve of this.#waiting.splice(0)) resolve({ value: undefined, done: true });
+    for (const resolve of this.#waitingReaders.splice(0)) resolve({ value: undefined, done: true });
   }
 
   [Symbol.asyncIterator](): this {
     return this;
   }
 
-  #offer(event: ClusterEvent): void {
-    const waiting = this.#waiting.shift();
-    if (waiting) return waiting({ value: event, done: false });
-    if (this.#dropped === 0 && this.#queue.length < this.#options.capacity) return this.#queue.push(event);
+  #offerEvent(event: ClusterEvent): void {
+    const waitingReader = this.#waitingReaders.shift();
+    if (waitingReader) return waitingReader({ value: event, done: false });
+    if (this.#droppedCount === 0 && this.#eventQueue.length < this.#options.capacity)
+      return this.#eventQueue.push(event);
     // The reader will get a new snapshot. Drop the queued events too, because they are older than
     // that snapshot and must not be delivered after it.
-    this.#dropped += 1 + this.#queue.length;
-    this.#queue.clear();
-    this.#first = undefined;
+    this.#droppedCount += 1 + this.#eventQueue.length;
+    this.#eventQueue.clear();
+    this.#firstEvent = undefined;
   }
 
-  #takeFirst(): ClusterEvent | undefined {
-    const first = this.#first;
-    this.#first = undefined;
-    return first;
+  #takeFirstEvent(): ClusterEvent | undefined {
+    const firstEvent = this.#firstEvent;
+    this.#firstEvent = undefined;
+    return firstEvent;
   }
 
-  #takeDropped(): ClusterEvent | undefined {
-    if (this.#dropped === 0) return undefined;
+  #takeDroppedEvent(): ClusterEvent | undefined {
+    if (this.#droppedCount === 0) return undefined;
     // Drop the events that are being coalesced too, because the snapshot includes their changes.
-    const count = this.#dropped + (this.#window?.clear() ?? 0);
-    this.#dropped = 0;
+    const droppedCount = this.#droppedCount + (this.#coalescingWindow?.clear() ?? 0);
+    this.#droppedCount = 0;
     const { nodes, version } = this.#options.snapshot();
     this.#knownVersion = version;
-    return { kind: 'eventsDropped', count, nodes, version };
+    return { kind: 'eventsDropped', count: droppedCount, nodes, version };
   }
 }
 
-interface WindowOptions {
+interface EventWindowOptions {
   readonly clock: Clock;
   readonly forMs: number;
   readonly deliver: (event: ClusterEvent) => void;
@@ -272,38 +282,38 @@ interface WindowOptions {
  * then delivers their net result.
  */
 class EventWindow {
-  readonly #options: WindowOptions;
-  #collected: ClusterEvent[] = [];
-  #timer: ScheduledTask | undefined;
+  readonly #options: EventWindowOptions;
+  #collectedEvents: ClusterEvent[] = [];
+  #flushTimer: ScheduledTask | undefined;
 
-  constructor(options: WindowOptions) {
+  constructor(options: EventWindowOptions) {
     this.#options = options;
   }
 
   add(event: ClusterEvent): void {
     const { clock, forMs } = this.#options;
-    this.#collected.push(event);
-    if (this.#collected.length >= MAX_COLLECTED) this.flush();
-    else this.#timer ??= clock.schedule(forMs, () => this.flush(), { unref: true });
+    this.#collectedEvents.push(event);
+    if (this.#collectedEvents.length >= MAX_COLLECTED_EVENTS) this.flush();
+    else this.#flushTimer ??= clock.schedule(forMs, () => this.flush(), { unref: true });
   }
 
   flush(): void {
-    const collected = this.#collected;
+    const collectedEvents = this.#collectedEvents;
     this.clear();
-    for (const event of netEvents(collected)) this.#options.deliver(event);
+    for (const event of netEvents(collectedEvents)) this.#options.deliver(event);
   }
 
   /** Discards the collected events and returns their number. */
   clear(): number {
-    const count = this.#collected.length;
-    this.#timer?.cancel();
-    this.#timer = undefined;
-    this.#collected = [];
-    return count;
+    const clearedCount = this.#collectedEvents.length;
+    this.#flushTimer?.cancel();
+    this.#flushTimer = undefined;
+    this.#collectedEvents = [];
+    return clearedCount;
   }
 }
 
 /**
  * Collected events are delivered early when they reach this number, which takes a few megabytes.
  */
-const MAX_COLLECTED = 10_000;
+const MAX_COLLECTED_EVENTS = 10_000;

@@ -16,19 +16,19 @@ export type ClusterEvent = MembershipEvent & { readonly version: number };
  * `localHealth` is kept. Expulsions and events that are not about a node are all kept.
  */
 export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEvent[] {
-  const byNode = new Map<string, NodeEvent[]>();
-  const kept: ClusterEvent[] = [];
-  let health: ClusterEvent | undefined;
+  const eventsByNode = new Map<string, NodeEvent[]>();
+  const keptEvents: ClusterEvent[] = [];
+  let healthEvent: ClusterEvent | undefined;
   for (const event of events) {
-    if (event.kind === 'localHealth') health = event;
-    else if (!isAboutPresence(event)) kept.push(event);
-    else addTo(byNode, event);
+    if (event.kind === 'localHealth') healthEvent = event;
+    else if (!isAboutPresence(event)) keptEvents.push(event);
+    else addNodeEvent(eventsByNode, event);
   }
-  if (health !== undefined) kept.push(health);
-  const aboutNodes = [...byNode.values()].flatMap(netOfNode);
+  if (healthEvent !== undefined) keptEvents.push(healthEvent);
+  const netNodeEvents = [...eventsByNode.values()].flatMap(netOfNode);
   // The sort is stable, so an event that is not about a node stays behind a node's event with the
   // same version.
-  return [...aboutNodes, ...kept].sort((a, b) => a.version - b.version);
+  return [...netNodeEvents, ...keptEvents].sort((a, b) => a.version - b.version);
 }
 
 /**
@@ -46,7 +46,7 @@ export function isAboutPresence(event: ClusterEvent): event is NodeEvent {
   return 'node' in event && event.kind !== 'nodeExpelled';
 }
 
-function addTo(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
+function addNodeEvent(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
   const events = byNode.get(event.node.nodeId);
   if (events === undefined) byNode.set(event.node.nodeId, [event]);
   else events.push(event);
@@ -59,10 +59,10 @@ function addTo(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
 function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const memberships = splitIntoMemberships(events);
   const [first = []] = memberships;
-  const last = memberships.at(-1) ?? first;
+  const lastMembership = memberships.at(-1) ?? first;
   return memberships.length === 1 || stateBefore(first) === 'absent'
-    ? netOfMembership(last)
-    : [...netOfMembership(first), ...netOfMembership(last)];
+    ? netOfMembership(lastMembership)
+    : [...netOfMembership(first), ...netOfMembership(lastMembership)];
 }
 
 /**
@@ -74,8 +74,9 @@ function splitIntoMemberships(events: readonly NodeEvent[]): readonly (readonly 
   let membership: NodeEvent[] = [];
   events.forEach((event, i) => {
     membership.push(event);
-    const isEnd = event.kind === 'nodeReaped' || (event.kind === 'nodeLeft' && events[i + 1]?.kind !== 'nodeReaped');
-    if (!isEnd && i < events.length - 1) return;
+    const endsMembership =
+      event.kind === 'nodeReaped' || (event.kind === 'nodeLeft' && events[i + 1]?.kind !== 'nodeReaped');
+    if (!endsMembership && i < events.length - 1) return;
     memberships.push(membership);
     membership = [];
   });
@@ -86,20 +87,20 @@ function netOfMembership(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const initialState = stateBefore(events);
   const finalState = stateAfter(events);
   if (finalState === 'absent') return netOfEnd(events, initialState);
-  const begin = beginning(events, initialState, finalState);
-  const from = begin === undefined ? initialState : 'alive';
-  const kept = [
-    begin,
-    changeOf(events, from, finalState),
-    begin === undefined || begin.kind === 'nodeRecovered' ? tagsOf(events, finalState) : undefined,
+  const openingEvent = findOpeningEvent(events, initialState, finalState);
+  const fromState = openingEvent === undefined ? initialState : 'alive';
+  const candidateEvents = [
+    openingEvent,
+    stateChangeEvent(events, fromState, finalState),
+    openingEvent === undefined || openingEvent.kind === 'nodeRecovered' ? netTagsEvent(events, finalState) : undefined,
   ];
-  const net = kept.filter((event) => event !== undefined);
+  const keptEvents = candidateEvents.filter((event) => event !== undefined);
   const { node } = events.at(-1) as NodeEvent;
-  if (finalState === 'alive') return net.map((event) => ({ ...event, node }));
+  if (finalState === 'alive') return keptEvents.map((event) => ({ ...event, node }));
   // If the node ends up suspect or gone, it was still alive when it joined or recovered. So only
   // the last event gets the node's current state.
-  const lastVersion = Math.max(...net.map((event) => event.version));
-  return net.map((event) => (event.version === lastVersion ? { ...event, node } : event));
+  const lastVersion = Math.max(...keptEvents.map((event) => event.version));
+  return keptEvents.map((event) => (event.version === lastVersion ? { ...event, node } : event));
 }
 
 /**
@@ -109,70 +110,75 @@ function netOfMembership(events: readonly NodeEvent[]): readonly NodeEvent[] {
  * departed, and must remove that entry too.
  */
 function netOfEnd(events: readonly NodeEvent[], initialState: ListedState): readonly NodeEvent[] {
-  const end = events.slice(-1);
-  if (initialState === 'failed' || initialState === 'left') return end;
-  return [lastOf(events, 'nodeJoined'), lastOf(events, 'nodeFailed') ?? lastOf(events, 'nodeLeft'), ...end].filter(
-    (event) => event !== undefined,
-  );
+  const endEvents = events.slice(-1);
+  if (initialState === 'failed' || initialState === 'left') return endEvents;
+  return [
+    lastEventOfKind(events, 'nodeJoined'),
+    lastEventOfKind(events, 'nodeFailed') ?? lastEventOfKind(events, 'nodeLeft'),
+    ...endEvents,
+  ].filter((event) => event !== undefined);
 }
 
 /**
  * Returns the event by which the node appeared: it joined, restarted, or recovered from a failure
  * without failing again.
  */
-function beginning(
+function findOpeningEvent(
   events: readonly NodeEvent[],
   initialState: ListedState,
   finalState: ListedState,
 ): NodeEvent | undefined {
-  if (initialState === 'absent') return lastOf(events, 'nodeJoined');
-  const restarted = lastOf(events, 'nodeRestarted');
-  if (restarted !== undefined)
-    return { ...restarted, previous: firstOf(events, 'nodeRestarted')?.previous ?? restarted.previous };
-  const recovered = initialState === 'failed' && finalState !== 'failed' ? firstOf(events, 'nodeRecovered') : undefined;
-  return recovered;
+  if (initialState === 'absent') return lastEventOfKind(events, 'nodeJoined');
+  const restartEvent = lastEventOfKind(events, 'nodeRestarted');
+  if (restartEvent !== undefined)
+    return { ...restartEvent, previous: firstEventOfKind(events, 'nodeRestarted')?.previous ?? restartEvent.previous };
+  const recoveryEvent =
+    initialState === 'failed' && finalState !== 'failed' ? firstEventOfKind(events, 'nodeRecovered') : undefined;
+  return recoveryEvent;
 }
 
 /** Returns the event that takes a node from the state `from` to the state `to`. */
-function changeOf(events: readonly NodeEvent[], from: ListedState, to: ListedState): NodeEvent | undefined {
+function stateChangeEvent(events: readonly NodeEvent[], from: ListedState, to: ListedState): NodeEvent | undefined {
   if (from === to) return undefined;
   switch (to) {
     case 'alive': {
-      const recovered = lastOf(events, 'nodeRecovered');
-      return recovered && { ...recovered, previousState: 'suspect' };
+      const recoveryEvent = lastEventOfKind(events, 'nodeRecovered');
+      return recoveryEvent && { ...recoveryEvent, previousState: 'suspect' };
     }
     case 'suspect':
-      return lastOf(events, 'nodeSuspect');
+      return lastEventOfKind(events, 'nodeSuspect');
     case 'failed':
-      return lastOf(events, 'nodeFailed');
+      return lastEventOfKind(events, 'nodeFailed');
     case 'left':
-      return lastOf(events, 'nodeLeft');
+      return lastEventOfKind(events, 'nodeLeft');
     case 'absent':
       return undefined;
   }
 }
 
-function tagsOf(events: readonly NodeEvent[], finalState: ListedState): NodeEvent | undefined {
-  const last = lastOf(events, 'nodeTagsUpdated');
-  if (last === undefined || finalState === 'absent' || !isActive(finalState)) return undefined;
-  const previousTags = firstOf(events, 'nodeTagsUpdated')?.previousTags ?? last.previousTags;
+function netTagsEvent(events: readonly NodeEvent[], finalState: ListedState): NodeEvent | undefined {
+  const lastTagsEvent = lastEventOfKind(events, 'nodeTagsUpdated');
+  if (lastTagsEvent === undefined || finalState === 'absent' || !isActive(finalState)) return undefined;
+  const previousTags = firstEventOfKind(events, 'nodeTagsUpdated')?.previousTags ?? lastTagsEvent.previousTags;
   // An update whose tags are unchanged means that the node has added a service.
   const hasNewService = events.some(
     (event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags),
   );
-  return hasSameTags(previousTags, last.node.tags) && !hasNewService ? undefined : { ...last, previousTags };
+  return hasSameTags(previousTags, lastTagsEvent.node.tags) && !hasNewService
+    ? undefined
+    : { ...lastTagsEvent, previousTags };
 }
 
 /** Returns the state in which the subscriber knew the node before the first of these events. */
 function stateBefore(events: readonly NodeEvent[]): ListedState {
-  const event = events[0] as NodeEvent;
-  switch (event.kind) {
+  const firstEvent = events[0] as NodeEvent;
+  switch (firstEvent.kind) {
     case 'nodeJoined':
       return 'absent';
     case 'nodeRestarted':
-      return event.previous.state;
+      return firstEvent.previous.state;
     case 'nodeRecovered':
-      return event.previousState;
+      return firstEvent.previousState;
     case 'nodeSuspect':
     case 'nodeLeft':
       return 'alive';
@@ -180,23 +186,23 @@ function stateBefore(events: readonly NodeEvent[]): ListedState {
       return 'suspect';
     case 'nodeTagsUpdated':
     case 'nodeReaped':
-      return event.node.state;
+      return firstEvent.node.state;
   }
 }
 
 function stateAfter(events: readonly NodeEvent[]): ListedState {
-  const event = events.at(-1) as NodeEvent;
-  return event.kind === 'nodeReaped' ? 'absent' : event.node.state;
+  const lastEvent = events.at(-1) as NodeEvent;
+  return lastEvent.kind === 'nodeReaped' ? 'absent' : lastEvent.node.state;
 }
 
-function lastOf<K extends NodeEvent['kind']>(
+function lastEventOfKind<K extends NodeEvent['kind']>(
   events: readonly NodeEvent[],
   kind: K,
 ): Extract<NodeEvent, { readonly kind: K }> | undefined {
-  return firstOf([...events].reverse(), kind);
+  return firstEventOfKind([...events].reverse(), kind);
 }
 
-function firstOf<K extends NodeEvent['kind']>(
+function firstEventOfKind<K extends NodeEvent['kind']>(
   events: readonly NodeEvent[],
   kind: K,
 ): Extract<NodeEvent, { readonly kind: K }> | undefined {

@@ -23,7 +23,7 @@ import { parseAddress } from '../../base/util/address.ts';
 export class PartitionDetector {
   readonly #settings: PartitionSettings;
   readonly #nodeId: string;
-  readonly #nodes: ExpectedNodes;
+  readonly #expectedNodes: ExpectedNodes;
   #graceStartedAtMs: number | undefined;
   #isPartitioned = false;
   /** Whether `suspected` has already been reported for the current loss of many nodes. */
@@ -37,24 +37,24 @@ export class PartitionDetector {
    */
   constructor(nodeId: string, options: Partial<PartitionSettings> = {}) {
     this.#nodeId = nodeId;
-    this.#settings = { ...DEFAULTS, ...options };
+    this.#settings = { ...PARTITION_DEFAULTS, ...options };
     expectNumber('threshold', this.#settings.threshold, 0);
     expectNumber('graceMs', this.#settings.graceMs, 0);
     expectNumber('expectForMs', this.#settings.expectForMs, 0);
     expectNumber('burstNodes', this.#settings.burstNodes, 1);
     expectNumber('burstShare', this.#settings.burstShare, 0);
-    this.#nodes = new ExpectedNodes(this.#settings);
+    this.#expectedNodes = new ExpectedNodes(this.#settings);
   }
 
   /**
    * Records that a node is alive or suspect at this RPC address. Repeated calls update the address.
    */
   recordReachable(nodeId: string, address: string, nowMs: number): void {
-    this.#nodes.arrive(nodeId, address, nowMs);
+    this.#expectedNodes.arrive(nodeId, address, nowMs);
   }
 
   recordLost(nodeId: string, times: LossTimes): void {
-    this.#nodes.lose(nodeId, times);
+    this.#expectedNodes.lose(nodeId, times);
   }
 
   /**
@@ -62,7 +62,7 @@ export class PartitionDetector {
    * failed node that was merely removed from the member table, because that node is still expected.
    */
   recordGone(nodeId: string, nowMs: number): void {
-    this.#nodes.remove(nodeId, nowMs);
+    this.#expectedNodes.remove(nodeId, nowMs);
   }
 
   /** Whether a partition was detected and has not healed yet. */
@@ -75,8 +75,8 @@ export class PartitionDetector {
    * a node in its member table.
    */
   isMissed(nodeId: string, nowMs: number): boolean {
-    const lostMs = this.#nodes.missedSinceMs(nodeId);
-    return lostMs !== undefined && (this.#isPartitioned || nowMs - lostMs < this.#settings.expectForMs);
+    const missedSinceMs = this.#expectedNodes.missedSinceMs(nodeId);
+    return missedSinceMs !== undefined && (this.#isPartitioned || nowMs - missedSinceMs < this.#settings.expectForMs);
   }
 
   /**
@@ -92,13 +92,13 @@ export class PartitionDetector {
    * the node with the lowest id. The grace time does not delay this result.
    */
   hasQuorum(nowMs: number): boolean {
-    const { reachable, expected } = this.#nodesAt(nowMs);
+    const { reachable, expected } = this.#expectedNodesAt(nowMs);
     return reachable === expected || !this.#isMinority(reachable, expected);
   }
 
   /** Returns the ids of the nodes that have failed but are still expected to come back. */
   missedIds(nowMs: number): readonly string[] {
-    return [...this.#nodesAt(nowMs).missedIds()];
+    return [...this.#expectedNodesAt(nowMs).missedIds()];
   }
 
   /**
@@ -106,20 +106,20 @@ export class PartitionDetector {
    * repeatedly until it returns undefined.
    */
   evaluate(nowMs: number): PartitionChange | undefined {
-    const nodes = this.#nodesAt(nowMs);
-    const { reachable, expected } = nodes;
-    const lost = reachable === expected ? 0 : nodes.lostTogether;
+    const expectedNodes = this.#expectedNodesAt(nowMs);
+    const { reachable, expected } = expectedNodes;
+    const lostCount = reachable === expected ? 0 : expectedNodes.lostTogether;
     const { threshold } = this.#settings;
-    if (threshold === 0 || reachable === expected || (lost === 0 && reachable > expected * threshold))
+    if (threshold === 0 || reachable === expected || (lostCount === 0 && reachable > expected * threshold))
       return this.#resetToWhole(reachable, expected);
     this.#graceStartedAtMs ??= nowMs;
     if (this.#isPartitioned)
-      return this.#isMinorityReported || !this.#isMinority(reachable, expected) ? undefined : this.#detect();
-    if (lost > 0 && !this.#isSuspected) {
+      return this.#isMinorityReported || !this.#isMinority(reachable, expected) ? undefined : this.#detectPartition();
+    if (lostCount > 0 && !this.#isSuspected) {
       this.#isSuspected = true;
-      return { kind: 'suspected', lost, reachable, expected };
+      return { kind: 'suspected', lost: lostCount, reachable, expected };
     }
-    return nowMs < (this.deadlineMs ?? 0) ? undefined : this.#detect();
+    return nowMs < (this.deadlineMs ?? 0) ? undefined : this.#detectPartition();
   }
 
   /**
@@ -136,13 +136,13 @@ export class PartitionDetector {
    * Returns the expected nodes after expiring old failures. Nothing expires during a partition,
    * because the partition would otherwise appear to heal just by lasting long enough.
    */
-  #nodesAt(nowMs: number): ExpectedNodes {
-    if (!this.#isPartitioned) this.#nodes.expire(nowMs);
-    return this.#nodes;
+  #expectedNodesAt(nowMs: number): ExpectedNodes {
+    if (!this.#isPartitioned) this.#expectedNodes.expire(nowMs);
+    return this.#expectedNodes;
   }
 
-  #detect(): PartitionChange {
-    const { reachable, expected } = this.#nodes;
+  #detectPartition(): PartitionChange {
+    const { reachable, expected } = this.#expectedNodes;
     const isMinority = this.#isMinority(reachable, expected);
     this.#isPartitioned = true;
     this.#isMinorityReported = isMinority;
@@ -159,11 +159,13 @@ export class PartitionDetector {
 
   #isMinority(reachable: number, expected: number): boolean {
     if (reachable * 2 !== expected) return reachable * 2 < expected;
-    return lowest(this.#nodes.missedIds()) < lowest([this.#nodeId, ...this.#nodes.presentIds()]);
+    return (
+      lowestNodeId(this.#expectedNodes.missedIds()) < lowestNodeId([this.#nodeId, ...this.#expectedNodes.presentIds()])
+    );
   }
 }
 
-function lowest(nodeIds: Iterable<string>): string {
+function lowestNodeId(nodeIds: Iterable<string>): string {
   let result: string | undefined;
   for (const nodeId of nodeIds) if (result === undefined || nodeId < result) result = nodeId;
   return result ?? '';
@@ -199,7 +201,7 @@ export interface PartitionSettings {
   readonly burstShare: number;
 }
 
-const DEFAULTS: PartitionSettings = {
+const PARTITION_DEFAULTS: PartitionSettings = {
   threshold: 0.5,
   graceMs: 30_000,
   expectForMs: 600_000,
@@ -240,10 +242,10 @@ interface LossTimes {
  */
 class ExpectedNodes {
   readonly #settings: PartitionSettings;
-  readonly #present = new Map<string, ReachableNode>();
+  readonly #reachableNodes = new Map<string, ReachableNode>();
   /** The failed nodes by id, in the order in which they failed. */
-  readonly #lost = new Map<string, LostNode>();
-  readonly #peak = new PeakSize();
+  readonly #lostNodes = new Map<string, LostNode>();
+  readonly #peakSize = new PeakSize();
 
   constructor(settings: PartitionSettings) {
     this.#settings = settings;
@@ -251,14 +253,14 @@ class ExpectedNodes {
 
   /** The number of reachable nodes, including the local node. */
   get reachable(): number {
-    return this.#present.size + 1;
+    return this.#reachableNodes.size + 1;
   }
 
   /** The number of nodes that the cluster is expected to have, including the local node. */
   get expected(): number {
-    let missed = 0;
-    for (const lost of this.#lost.values()) if (lost.isMissed) missed += 1;
-    return Math.max(this.reachable, Math.min(this.reachable + missed, this.#peak.of(this.reachable)));
+    let missedCount = 0;
+    for (const lostNode of this.#lostNodes.values()) if (lostNode.isMissed) missedCount += 1;
+    return Math.max(this.reachable, Math.min(this.reachable + missedCount, this.#peakSize.of(this.reachable)));
   }
 
   /**
@@ -267,72 +269,72 @@ class ExpectedNodes {
    */
   get lostTogether(): number {
     const { reachable, expected } = this;
-    let count = 0;
-    for (const lost of this.#lost.values()) if (lost.isMissed && lost.isInBurst) count += 1;
-    const stillMissing = Math.min(count, expected - reachable);
-    return stillMissing >= this.#burstSize(expected) ? stillMissing : 0;
+    let burstLossCount = 0;
+    for (const lostNode of this.#lostNodes.values()) if (lostNode.isMissed && lostNode.isInBurst) burstLossCount += 1;
+    const stillMissingCount = Math.min(burstLossCount, expected - reachable);
+    return stillMissingCount >= this.#minBurstSize(expected) ? stillMissingCount : 0;
   }
 
   presentIds(): IterableIterator<string> {
-    return this.#present.keys();
+    return this.#reachableNodes.keys();
   }
 
   *missedIds(): Generator<string> {
-    for (const [nodeId, lost] of this.#lost) if (lost.isMissed) yield nodeId;
+    for (const [nodeId, lostNode] of this.#lostNodes) if (lostNode.isMissed) yield nodeId;
   }
 
   missedSinceMs(nodeId: string): number | undefined {
-    const lost = this.#lost.get(nodeId);
-    return lost?.isMissed ? lost.lostMs : undefined;
+    const lostNode = this.#lostNodes.get(nodeId);
+    return lostNode?.isMissed ? lostNode.lostMs : undefined;
   }
 
   arrive(nodeId: string, address: string, nowMs: number): void {
-    const present = this.#present.get(nodeId);
-    if (present !== undefined) {
-      present.address = address;
+    const reachableNode = this.#reachableNodes.get(nodeId);
+    if (reachableNode !== undefined) {
+      reachableNode.address = address;
       return;
     }
-    this.#peak.record(this.reachable, nowMs);
-    const lost = this.#lost.get(nodeId);
-    this.#lost.delete(nodeId);
-    const arrival = {
+    this.#peakSize.record(this.reachable, nowMs);
+    const lostNode = this.#lostNodes.get(nodeId);
+    this.#lostNodes.delete(nodeId);
+    const arrivedNode = {
       address,
       host: hostOf(address),
-      sinceMs: lost?.sinceMs ?? nowMs,
-      isReplacement: lost !== undefined,
+      sinceMs: lostNode?.sinceMs ?? nowMs,
+      isReplacement: lostNode !== undefined,
     };
-    this.#present.set(nodeId, arrival);
-    if (lost === undefined) this.#replaceOne(arrival);
+    this.#reachableNodes.set(nodeId, arrivedNode);
+    if (lostNode === undefined) this.#replaceLostNode(arrivedNode);
   }
 
   lose(nodeId: string, { nowMs, silentSinceMs, windowMs }: LossTimes): void {
-    const present = this.#present.get(nodeId);
-    if (present === undefined) return;
-    this.#peak.record(this.reachable, nowMs);
-    this.#present.delete(nodeId);
-    const { address, host, sinceMs } = present;
+    const reachableNode = this.#reachableNodes.get(nodeId);
+    if (reachableNode === undefined) return;
+    this.#peakSize.record(this.reachable, nowMs);
+    this.#reachableNodes.delete(nodeId);
+    const { address, host, sinceMs } = reachableNode;
     const isMissed = silentSinceMs - sinceMs >= 2 * this.#settings.graceMs;
-    const lost = { address, host, sinceMs, silentSinceMs, lostMs: nowMs, isMissed, isInBurst: false };
-    if (this.#isReplaced(lost)) return;
-    this.#markMissedTogether(lost);
-    this.#lost.set(nodeId, lost);
-    this.#pruneLost(nowMs);
+    const lostNode = { address, host, sinceMs, silentSinceMs, lostMs: nowMs, isMissed, isInBurst: false };
+    if (this.#isReplaced(lostNode)) return;
+    this.#markMissedTogether(lostNode);
+    this.#lostNodes.set(nodeId, lostNode);
+    this.#pruneLostNodes(nowMs);
     this.#markBurst(silentSinceMs, windowMs);
   }
 
   remove(nodeId: string, nowMs: number): void {
-    this.#peak.record(this.reachable, nowMs);
-    this.#present.delete(nodeId);
-    this.#lost.delete(nodeId);
+    this.#peakSize.record(this.reachable, nowMs);
+    this.#reachableNodes.delete(nodeId);
+    this.#lostNodes.delete(nodeId);
   }
 
   /** Forgets the failures and cluster sizes that are older than `expectForMs`. */
   expire(nowMs: number): void {
     const { expectForMs } = this.#settings;
-    this.#peak.expire(nowMs - expectForMs);
-    for (const [nodeId, { lostMs }] of this.#lost) {
+    this.#peakSize.expire(nowMs - expectForMs);
+    for (const [nodeId, { lostMs }] of this.#lostNodes) {
       if (nowMs - lostMs < expectForMs) return;
-      this.#lost.delete(nodeId);
+      this.#lostNodes.delete(nodeId);
     }
   }
 
@@ -341,11 +343,12 @@ class ExpectedNodes {
    * same time and failed within one grace time of each other.
    */
   #markMissedTogether(lost: LostNode): void {
-    for (const other of this.#lost.values()) {
-      const overlapMs = Math.min(lost.silentSinceMs, other.silentSinceMs) - Math.max(lost.sinceMs, other.sinceMs);
-      if (lost.lostMs - other.lostMs > this.#settings.graceMs || overlapMs < this.#detectionDelayMs) continue;
+    for (const otherLoss of this.#lostNodes.values()) {
+      const overlapMs =
+        Math.min(lost.silentSinceMs, otherLoss.silentSinceMs) - Math.max(lost.sinceMs, otherLoss.sinceMs);
+      if (lost.lostMs - otherLoss.lostMs > this.#settings.graceMs || overlapMs < this.#detectionDelayMs) continue;
       lost.isMissed = true;
-      other.isMissed = true;
+      otherLoss.isMissed = true;
     }
   }
 
@@ -353,26 +356,26 @@ class ExpectedNodes {
    * Removes the lost node that a newly joined node replaces. That is a node that was lost at the
    * same address or, failing that, one that was lost on the same host.
    */
-  #replaceOne(arrival: ReachableNode): void {
-    let replaced: string | undefined;
-    for (const [nodeId, lost] of this.#lost) {
-      if (lost.address === arrival.address) {
-        replaced = nodeId;
+  #replaceLostNode(arrival: ReachableNode): void {
+    let replacedNodeId: string | undefined;
+    for (const [nodeId, lostNode] of this.#lostNodes) {
+      if (lostNode.address === arrival.address) {
+        replacedNodeId = nodeId;
         break;
       }
-      if (replaced === undefined && this.#canReplace(arrival, lost)) replaced = nodeId;
+      if (replacedNodeId === undefined && this.#canReplace(arrival, lostNode)) replacedNodeId = nodeId;
     }
-    if (replaced === undefined) return;
+    if (replacedNodeId === undefined) return;
     arrival.isReplacement = true;
-    this.#lost.delete(replaced);
+    this.#lostNodes.delete(replacedNodeId);
   }
 
   /** Whether a node that has just been declared failed has already restarted under another id. */
   #isReplaced(lost: LostNode): boolean {
-    for (const present of this.#present.values()) {
-      if (present.address === lost.address) return true;
-      if (!this.#canReplace(present, lost)) continue;
-      present.isReplacement = true;
+    for (const reachableNode of this.#reachableNodes.values()) {
+      if (reachableNode.address === lost.address) return true;
+      if (!this.#canReplace(reachableNode, lost)) continue;
+      reachableNode.isReplacement = true;
       return true;
     }
     return false;
@@ -391,7 +394,7 @@ class ExpectedNodes {
   }
 
   /** Returns the minimum number of nodes that must fail together to count as a burst. */
-  #burstSize(expected: number): number {
+  #minBurstSize(expected: number): number {
     return Math.max(this.#settings.burstNodes, this.#settings.burstShare * expected);
   }
 
@@ -400,18 +403,19 @@ class ExpectedNodes {
    * there are enough of them. The same is done for the window after that time.
    */
   #markBurst(silentSinceMs: number, windowMs: number): void {
-    const before: LostNode[] = [];
-    const after: LostNode[] = [];
-    for (const loss of this.#lost.values()) {
+    const earlierLosses: LostNode[] = [];
+    const laterLosses: LostNode[] = [];
+    for (const loss of this.#lostNodes.values()) {
       const distanceMs = loss.silentSinceMs - silentSinceMs;
       if (!loss.isMissed || Math.abs(distanceMs) > windowMs) continue;
-      if (distanceMs <= 0) before.push(loss);
+      if (distanceMs <= 0) earlierLosses.push(loss);
       // Nodes that fell silent later can have failed earlier, because a suspicion that fewer nodes
       // confirm lasts longer. So the window after `silentSinceMs` is checked too.
-      if (distanceMs >= 0) after.push(loss);
+      if (distanceMs >= 0) laterLosses.push(loss);
     }
-    const atLeast = this.#burstSize(this.expected);
-    for (const group of [before, after]) if (group.length >= atLeast) for (const loss of group) loss.isInBurst = true;
+    const minBurstSize = this.#minBurstSize(this.expected);
+    for (const lossGroup of [earlierLosses, laterLosses])
+      if (lossGroup.length >= minBurstSize) for (const loss of lossGroup) loss.isInBurst = true;
   }
 
   /**
@@ -419,15 +423,15 @@ class ExpectedNodes {
    * and are too old to become missed. It then removes the oldest, until no more remain than the
    * cluster's peak size.
    */
-  #pruneLost(nowMs: number): void {
-    for (const [nodeId, lost] of this.#lost) {
-      if (nowMs - lost.lostMs <= this.#settings.graceMs) break;
-      if (!lost.isMissed) this.#lost.delete(nodeId);
+  #pruneLostNodes(nowMs: number): void {
+    for (const [nodeId, lostNode] of this.#lostNodes) {
+      if (nowMs - lostNode.lostMs <= this.#settings.graceMs) break;
+      if (!lostNode.isMissed) this.#lostNodes.delete(nodeId);
     }
-    const limit = this.#peak.of(this.reachable);
-    for (const nodeId of this.#lost.keys()) {
-      if (this.#lost.size <= limit) return;
-      this.#lost.delete(nodeId);
+    const maxLostNodes = this.#peakSize.of(this.reachable);
+    for (const nodeId of this.#lostNodes.keys()) {
+      if (this.#lostNodes.size <= maxLostNodes) return;
+      this.#lostNodes.delete(nodeId);
     }
   }
 }
@@ -467,24 +471,28 @@ class PeakSize {
    * Earlier sizes of the cluster, with the time at which each ended. The oldest and largest is
    * first.
    */
-  readonly #past: { readonly size: number; readonly untilMs: number }[] = [];
+  readonly #pastSizes: { readonly size: number; readonly untilMs: number }[] = [];
 
   /**
    * Records that the cluster had `size` nodes until now. Call this method just before the size
    * changes.
    */
   record(size: number, nowMs: number): void {
-    for (let last = this.#past.at(-1); last !== undefined && last.size <= size; last = this.#past.at(-1))
-      this.#past.pop();
-    this.#past.push({ size, untilMs: nowMs });
+    for (
+      let lastEntry = this.#pastSizes.at(-1);
+      lastEntry !== undefined && lastEntry.size <= size;
+      lastEntry = this.#pastSizes.at(-1)
+    )
+      this.#pastSizes.pop();
+    this.#pastSizes.push({ size, untilMs: nowMs });
   }
 
   /** Returns the largest size in the window, including the cluster's current `size`. */
   of(size: number): number {
-    return Math.max(size, this.#past[0]?.size ?? 0);
+    return Math.max(size, this.#pastSizes[0]?.size ?? 0);
   }
 
   expire(sinceMs: number): void {
-    while (this.#past[0] !== undefined && this.#past[0].untilMs <= sinceMs) this.#past.shift();
+    while (this.#pastSizes[0] !== undefined && this.#pastSizes[0].untilMs <= sinceMs) this.#pastSizes.shift();
   }
 }

@@ -12,9 +12,9 @@ import { hashText } from '../../base/util/hash-text.ts';
 export class PhiDetector {
   readonly #settings: PhiSettings;
   readonly #watchSet: WatchSet;
-  readonly #connected = new Set<string>();
+  readonly #connectedIds = new Set<string>();
   readonly #accruals = new Map<string, PhiAccrual>();
-  #watched: readonly string[] | undefined;
+  #watchedIds: readonly string[] | undefined;
 
   /**
    * @param nodeId the id of the local node
@@ -28,14 +28,14 @@ export class PhiDetector {
   /** Adds a member that has become active to the candidates for watching. */
   add(nodeId: string): void {
     this.#watchSet.add(nodeId);
-    this.#watched = undefined;
+    this.#watchedIds = undefined;
   }
 
   /** Removes a member that is no longer active, and discards its heartbeat history. */
   remove(nodeId: string): void {
     this.#watchSet.remove(nodeId);
     this.#accruals.delete(nodeId);
-    this.#watched = undefined;
+    this.#watchedIds = undefined;
   }
 
   /**
@@ -43,15 +43,15 @@ export class PhiDetector {
    * active member, up to the limit `maxConnectedWatched`.
    */
   setConnected(nodeId: string, isConnected: boolean): void {
-    if (isConnected) this.#connected.add(nodeId);
-    else this.#connected.delete(nodeId);
-    this.#watched = undefined;
+    if (isConnected) this.#connectedIds.add(nodeId);
+    else this.#connectedIds.delete(nodeId);
+    this.#watchedIds = undefined;
   }
 
   /** Returns the ids of the peers to which the local node should send heartbeats. */
   watched(): readonly string[] {
-    this.#watched ??= this.#choose();
-    return this.#watched;
+    this.#watchedIds ??= this.#chooseWatchedIds();
+    return this.#watchedIds;
   }
 
   isWatched(nodeId: string): boolean {
@@ -104,12 +104,14 @@ export class PhiDetector {
     return this.#accruals.get(nodeId)?.history() ?? [];
   }
 
-  #choose(): readonly string[] {
-    const chosen = [...this.#watchSet.chosen()];
-    const extra = [...this.#connected].filter((nodeId) => this.#watchSet.has(nodeId) && !chosen.includes(nodeId));
-    const watched = [...chosen, ...extra.slice(0, this.#settings.maxConnectedWatched)];
-    for (const nodeId of this.#accruals.keys()) if (!watched.includes(nodeId)) this.#accruals.delete(nodeId);
-    return watched;
+  #chooseWatchedIds(): readonly string[] {
+    const chosenIds = [...this.#watchSet.chosen()];
+    const extraConnectedIds = [...this.#connectedIds].filter(
+      (nodeId) => this.#watchSet.has(nodeId) && !chosenIds.includes(nodeId),
+    );
+    const watchedIds = [...chosenIds, ...extraConnectedIds.slice(0, this.#settings.maxConnectedWatched)];
+    for (const nodeId of this.#accruals.keys()) if (!watchedIds.includes(nodeId)) this.#accruals.delete(nodeId);
+    return watchedIds;
   }
 }
 
@@ -171,19 +173,19 @@ export type PhiOptions = Partial<PhiSettings>;
  * another setting.
  */
 export function resolvePhiSettings(options: PhiOptions = {}, heartbeatIntervalMs = 1000): PhiSettings {
-  const defaults = defaultsFor(heartbeatIntervalMs);
+  const defaults = defaultPhiSettings(heartbeatIntervalMs);
   expectNames('tuning.phi', options, defaults);
   const settings = { ...defaults } as Record<string, unknown>;
   for (const [name, value] of Object.entries(options)) {
     if (value !== undefined) settings[name] = value;
   }
-  const resolved = settings as unknown as PhiSettings;
-  checkEach(resolved);
-  checkTogether(resolved, heartbeatIntervalMs);
-  return resolved;
+  const resolvedSettings = settings as unknown as PhiSettings;
+  checkEachSetting(resolvedSettings);
+  checkSettingsTogether(resolvedSettings, heartbeatIntervalMs);
+  return resolvedSettings;
 }
 
-function defaultsFor(heartbeatIntervalMs: number): PhiSettings {
+function defaultPhiSettings(heartbeatIntervalMs: number): PhiSettings {
   return {
     threshold: 8,
     windowSize: 100,
@@ -195,7 +197,7 @@ function defaultsFor(heartbeatIntervalMs: number): PhiSettings {
   };
 }
 
-function checkEach(settings: PhiSettings): void {
+function checkEachSetting(settings: PhiSettings): void {
   const { threshold, windowSize, minDeviationMs, acceptablePauseMs, firstEstimateMs, watchCount, maxConnectedWatched } =
     settings;
   expectNumber('phi.threshold', threshold, 0.1);
@@ -213,21 +215,21 @@ function checkEach(settings: PhiSettings): void {
       'at most 10000, because each interval takes 8 bytes for each watched peer',
       windowSize,
     );
-  const expected = 'at most 1000, because each peer costs two datagrams a heartbeat';
-  if (watchCount > 1000) throw invalidArgument('phi.watchCount', expected, watchCount);
-  if (maxConnectedWatched > 1000) throw invalidArgument('phi.maxConnectedWatched', expected, maxConnectedWatched);
+  const expectedText = 'at most 1000, because each peer costs two datagrams a heartbeat';
+  if (watchCount > 1000) throw invalidArgument('phi.watchCount', expectedText, watchCount);
+  if (maxConnectedWatched > 1000) throw invalidArgument('phi.maxConnectedWatched', expectedText, maxConnectedWatched);
 }
 
-function checkTogether(settings: PhiSettings, heartbeatIntervalMs: number): void {
+function checkSettingsTogether(settings: PhiSettings, heartbeatIntervalMs: number): void {
   const { firstEstimateMs, acceptablePauseMs, minDeviationMs } = settings;
   if (firstEstimateMs < heartbeatIntervalMs) {
-    const expected = `at least heartbeatIntervalMs (${heartbeatIntervalMs}), because no heartbeat comes sooner: raise it or leave it out`;
-    throw invalidArgument('phi.firstEstimateMs', expected, firstEstimateMs);
+    const expectedText = `at least heartbeatIntervalMs (${heartbeatIntervalMs}), because no heartbeat comes sooner: raise it or leave it out`;
+    throw invalidArgument('phi.firstEstimateMs', expectedText, firstEstimateMs);
   }
-  const leastMs = heartbeatIntervalMs - DEVIATIONS_TOLERATED * minDeviationMs;
-  if (acceptablePauseMs < leastMs) {
-    const expected = `at least ${leastMs} (heartbeatIntervalMs less ${DEVIATIONS_TOLERATED} times phi.minDeviationMs), so that one lost heartbeat starts no probe: raise it or lower heartbeatIntervalMs`;
-    throw invalidArgument('phi.acceptablePauseMs', expected, acceptablePauseMs);
+  const minAllowedMs = heartbeatIntervalMs - DEVIATIONS_TOLERATED * minDeviationMs;
+  if (acceptablePauseMs < minAllowedMs) {
+    const expectedText = `at least ${minAllowedMs} (heartbeatIntervalMs less ${DEVIATIONS_TOLERATED} times phi.minDeviationMs), so that one lost heartbeat starts no probe: raise it or lower heartbeatIntervalMs`;
+    throw invalidArgument('phi.acceptablePauseMs', expectedText, acceptablePauseMs);
   }
 }
 
@@ -245,7 +247,7 @@ const DEVIATIONS_TOLERATED = 5;
  */
 export class PhiAccrual {
   readonly #settings: PhiSettings;
-  readonly #window: HeartbeatWindow;
+  readonly #heartbeatWindow: HeartbeatWindow;
   readonly #deviationsAtThreshold: number;
   /** When the peer last sent any message, which is the start of the current silence. */
   #lastContactMs: number;
@@ -259,7 +261,7 @@ export class PhiAccrual {
   constructor(settings: PhiSettings, nowMs: number) {
     this.#settings = settings;
     this.#deviationsAtThreshold = deviationsAt(settings.threshold);
-    this.#window = new HeartbeatWindow(settings.windowSize, settings.firstEstimateMs);
+    this.#heartbeatWindow = new HeartbeatWindow(settings.windowSize, settings.firstEstimateMs);
     this.#lastContactMs = nowMs;
   }
 
@@ -273,9 +275,9 @@ export class PhiAccrual {
     if (
       previousHeartbeatMs !== undefined &&
       nowMs > previousHeartbeatMs &&
-      this.#phiAfter(nowMs - previousHeartbeatMs) < this.#settings.threshold
+      this.#phiAfterSilence(nowMs - previousHeartbeatMs) < this.#settings.threshold
     )
-      this.#window.add(nowMs - previousHeartbeatMs);
+      this.#heartbeatWindow.add(nowMs - previousHeartbeatMs);
     this.#lastHeartbeatMs = nowMs;
     this.contact(nowMs);
   }
@@ -298,28 +300,28 @@ export class PhiAccrual {
   }
 
   phi(nowMs: number): number {
-    return this.#phiAfter(nowMs - this.#lastContactMs);
+    return this.#phiAfterSilence(nowMs - this.#lastContactMs);
   }
 
   /** The time at which phi will reach the threshold if the peer stays silent. */
   get crossingMs(): number {
-    return this.#lastContactMs + this.#expectedMs() + this.#deviationsAtThreshold * this.#deviationMs();
+    return this.#lastContactMs + this.#expectedIntervalMs() + this.#deviationsAtThreshold * this.#deviationMs();
   }
 
   history(): readonly number[] {
-    return this.#window.history();
+    return this.#heartbeatWindow.history();
   }
 
-  #phiAfter(silenceMs: number): number {
-    return phiOf((silenceMs - this.#expectedMs()) / this.#deviationMs());
+  #phiAfterSilence(silenceMs: number): number {
+    return phiOf((silenceMs - this.#expectedIntervalMs()) / this.#deviationMs());
   }
 
-  #expectedMs(): number {
-    return this.#window.meanMs + this.#settings.acceptablePauseMs;
+  #expectedIntervalMs(): number {
+    return this.#heartbeatWindow.meanMs + this.#settings.acceptablePauseMs;
   }
 
   #deviationMs(): number {
-    return Math.max(this.#settings.minDeviationMs, this.#window.deviationMs);
+    return Math.max(this.#settings.minDeviationMs, this.#heartbeatWindow.deviationMs);
   }
 }
 
@@ -340,15 +342,15 @@ export function phiOf(deviations: number): number {
  * bisection.
  */
 export function deviationsAt(phi: number): number {
-  let low = -10;
-  let high = 10;
-  while (phiOf(high) < phi) high *= 2;
+  let lowerBound = -10;
+  let upperBound = 10;
+  while (phiOf(upperBound) < phi) upperBound *= 2;
   for (let i = 0; i < 60; i++) {
-    const middle = (low + high) / 2;
-    if (phiOf(middle) < phi) low = middle;
-    else high = middle;
+    const midpoint = (lowerBound + upperBound) / 2;
+    if (phiOf(midpoint) < phi) lowerBound = midpoint;
+    else upperBound = midpoint;
   }
-  return high;
+  return upperBound;
 }
 
 /**
@@ -357,11 +359,11 @@ export function deviationsAt(phi: number): number {
  * first real samples do not have too much weight.
  */
 class HeartbeatWindow {
-  readonly #samples: Float64Array;
-  #first = 0;
-  #count = 0;
-  #estimates = 0;
-  #sum = 0;
+  readonly #intervalSamples: Float64Array;
+  #oldestIndex = 0;
+  #sampleCount = 0;
+  #estimateCount = 0;
+  #sampleSum = 0;
   #sumOfSquares = 0;
 
   /**
@@ -369,42 +371,42 @@ class HeartbeatWindow {
    * @param estimateMs the expected interval between heartbeats
    */
   constructor(size: number, estimateMs: number) {
-    this.#samples = new Float64Array(size);
+    this.#intervalSamples = new Float64Array(size);
     this.add(estimateMs * (1 - ESTIMATE_SPREAD));
     this.add(estimateMs * (1 + ESTIMATE_SPREAD));
-    this.#estimates = 2;
+    this.#estimateCount = 2;
   }
 
   add(intervalMs: number): void {
-    const size = this.#samples.length;
-    if (this.#count === size) {
-      this.#first = (this.#first + 1) % size;
-      this.#count -= 1;
-      if (this.#estimates > 0) this.#estimates -= 1;
+    const windowSize = this.#intervalSamples.length;
+    if (this.#sampleCount === windowSize) {
+      this.#oldestIndex = (this.#oldestIndex + 1) % windowSize;
+      this.#sampleCount -= 1;
+      if (this.#estimateCount > 0) this.#estimateCount -= 1;
     }
-    this.#samples[(this.#first + this.#count) % size] = intervalMs;
-    this.#count += 1;
+    this.#intervalSamples[(this.#oldestIndex + this.#sampleCount) % windowSize] = intervalMs;
+    this.#sampleCount += 1;
     this.#recomputeSums();
   }
 
   get meanMs(): number {
-    return this.#sum / this.#count;
+    return this.#sampleSum / this.#sampleCount;
   }
 
   get deviationMs(): number {
-    const mean = this.meanMs;
-    return Math.sqrt(Math.max(0, this.#sumOfSquares / this.#count - mean * mean));
+    const meanMs = this.meanMs;
+    return Math.sqrt(Math.max(0, this.#sumOfSquares / this.#sampleCount - meanMs * meanMs));
   }
 
   /** Returns the measured intervals, oldest first, without the two synthetic initial samples. */
   history(): readonly number[] {
     const intervals: number[] = [];
-    for (let i = this.#estimates; i < this.#count; i++) intervals.push(this.#at(i));
+    for (let i = this.#estimateCount; i < this.#sampleCount; i++) intervals.push(this.#sampleAt(i));
     return intervals;
   }
 
-  #at(index: number): number {
-    return this.#samples[(this.#first + index) % this.#samples.length] as number;
+  #sampleAt(index: number): number {
+    return this.#intervalSamples[(this.#oldestIndex + index) % this.#intervalSamples.length] as number;
   }
 
   /**
@@ -412,11 +414,11 @@ class HeartbeatWindow {
    * accumulate. With the default settings, that is a few hundred additions a second for each peer.
    */
   #recomputeSums(): void {
-    this.#sum = 0;
+    this.#sampleSum = 0;
     this.#sumOfSquares = 0;
-    for (let i = 0; i < this.#count; i++) {
-      const sample = this.#at(i);
-      this.#sum += sample;
+    for (let i = 0; i < this.#sampleCount; i++) {
+      const sample = this.#sampleAt(i);
+      this.#sampleSum += sample;
       this.#sumOfSquares += sample * sample;
     }
   }
@@ -431,32 +433,33 @@ const ESTIMATE_SPREAD = 0.25;
  * others.
  */
 export class WatchSet {
-  readonly #watcher: string;
-  readonly #count: number;
-  readonly #weights = new Map<string, number>();
+  readonly #watcherId: string;
+  readonly #maxWatchedPeers: number;
+  readonly #weightsByPeer = new Map<string, number>();
   /** The chosen peers, in descending order of their hash (weight). */
-  #best: WeightedPeer[] = [];
+  #heaviestPeers: WeightedPeer[] = [];
   /** Set when a chosen peer was removed, so that the choice must be recomputed from all peers. */
   #isStale = false;
 
   constructor(watcher: string, count: number) {
-    this.#watcher = watcher;
-    this.#count = count;
+    this.#watcherId = watcher;
+    this.#maxWatchedPeers = count;
   }
 
   add(peer: string): void {
-    if (this.#weights.has(peer)) return;
-    const weight = hashText(`${this.#watcher}\n${peer}`);
-    this.#weights.set(peer, weight);
-    if (!this.#isStale) this.#consider({ peer, weight });
+    if (this.#weightsByPeer.has(peer)) return;
+    const weight = hashText(`${this.#watcherId}\n${peer}`);
+    this.#weightsByPeer.set(peer, weight);
+    if (!this.#isStale) this.#considerPeer({ peer, weight });
   }
 
   remove(peer: string): void {
-    if (this.#weights.delete(peer) && this.#best.some((chosen) => chosen.peer === peer)) this.#isStale = true;
+    if (this.#weightsByPeer.delete(peer) && this.#heaviestPeers.some((chosen) => chosen.peer === peer))
+      this.#isStale = true;
   }
 
   has(peer: string): boolean {
-    return this.#weights.has(peer);
+    return this.#weightsByPeer.has(peer);
   }
 
   /**
@@ -464,22 +467,22 @@ export class WatchSet {
    * chosen one has been removed since the last call.
    */
   chosen(): readonly string[] {
-    if (this.#isStale) this.#choose();
-    return this.#best.map(({ peer }) => peer);
+    if (this.#isStale) this.#chooseHeaviestPeers();
+    return this.#heaviestPeers.map(({ peer }) => peer);
   }
 
-  #choose(): void {
+  #chooseHeaviestPeers(): void {
     this.#isStale = false;
-    this.#best = [];
-    for (const [peer, weight] of this.#weights) this.#consider({ peer, weight });
+    this.#heaviestPeers = [];
+    for (const [peer, weight] of this.#weightsByPeer) this.#considerPeer({ peer, weight });
   }
 
-  #consider(candidate: WeightedPeer): void {
-    const best = this.#best;
-    const position = best.findIndex((other) => isHeavier(candidate, other));
-    if (position === -1) best.push(candidate);
-    else best.splice(position, 0, candidate);
-    if (best.length > this.#count) best.pop();
+  #considerPeer(candidate: WeightedPeer): void {
+    const heaviestPeers = this.#heaviestPeers;
+    const insertIndex = heaviestPeers.findIndex((other) => isHeavier(candidate, other));
+    if (insertIndex === -1) heaviestPeers.push(candidate);
+    else heaviestPeers.splice(insertIndex, 0, candidate);
+    if (heaviestPeers.length > this.#maxWatchedPeers) heaviestPeers.pop();
   }
 }
 

@@ -43,10 +43,10 @@ interface HandoffOptions {
 export class Handoff {
   readonly #options: HandoffOptions;
   readonly #peers = new PeerTable();
-  readonly #listeners: ListenerProgress;
-  readonly #effects: HandoffEffect[] = [];
+  readonly #listenerProgress: ListenerProgress;
+  readonly #pendingEffects: HandoffEffect[] = [];
   #view: HandoffView;
-  #state: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
+  #phaseState: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
   /**
    * Since when the worker has owned keys without interruption, and its tags when it claimed them.
    */
@@ -54,21 +54,21 @@ export class Handoff {
   #fence: Fence = { kind: 'open' };
   /** The keys for which calls may start. Undefined while the worker is unsure what it owns. */
   #assignment: KeyAssignment | undefined;
-  #sequence = 0;
-  #dueAt = Number.POSITIVE_INFINITY;
+  #sequenceNumber = 0;
+  #nextWakeAt = Number.POSITIVE_INFINITY;
 
   constructor(view: HandoffView, options: HandoffOptions) {
     this.#view = view;
     this.#options = options;
-    this.#listeners = new ListenerProgress(new KeyAssignment(view.self));
+    this.#listenerProgress = new ListenerProgress(new KeyAssignment(view.self));
   }
 
   get phase(): Phase {
-    return this.#state.phase;
+    return this.#phaseState.phase;
   }
 
   get dueAt(): number {
-    return this.#dueAt;
+    return this.#nextWakeAt;
   }
 
   /**
@@ -76,7 +76,7 @@ export class Handoff {
    * the key is moving to the worker, and is refused otherwise (rule 1).
    */
   check(hash: number): 'run' | 'hold' | 'refuse' {
-    const { started } = this.#listeners;
+    const { started } = this.#listenerProgress;
     if (this.#assignment?.owns(hash) && (started === this.#assignment || started.holds(hash))) return 'run';
     if (!wantsKeys(this.phase)) return 'refuse';
     return this.#peers.all.some((peer) => peer.isStableClaimant && outranks(peer, this.#view.self, hash))
@@ -104,10 +104,10 @@ export class Handoff {
     const workers = this.#peers.all.filter(({ isParticipant }) => isParticipant);
     this.#view = view;
     const { added, recovered } = this.#peers.applyView(view, now);
-    this.#query(wasQuerying ? added : recovered);
+    this.#queryPeers(wasQuerying ? added : recovered);
     if (view.isReady) this.#ownership.tags = view.self.tags;
     if (!view.isReady && wantsKeys(this.phase)) {
-      this.#state = { phase: 'retiring', since: now };
+      this.#phaseState = { phase: 'retiring', since: now };
       for (const peer of this.#peers.all) peer.withdrawClaim();
     }
     this.#updateFence(workers, now);
@@ -120,7 +120,7 @@ export class Handoff {
    */
   handleAbsence(pausedMs: number): void {
     for (const peer of this.#peers.all) peer.discountPause(pausedMs);
-    this.#query(this.#peers.all);
+    this.#queryPeers(this.#peers.all);
   }
 
   /**
@@ -137,9 +137,9 @@ export class Handoff {
     const wasQueried = peer.pendingQuery !== undefined;
     peer.applyStatus(status, this.#view.self.epoch, now);
     if (isStale) {
-      this.#effects.push({ kind: 'warn', about: 'takenOver', nodeId: peer.nodeId });
+      this.#pendingEffects.push({ kind: 'warn', about: 'takenOver', nodeId: peer.nodeId });
       this.#dropStaleState(now);
-    } else if (wasQuerying && !wasParticipant) this.#query([peer]);
+    } else if (wasQuerying && !wasParticipant) this.#queryPeers([peer]);
     if (wasQueried) this.#queryUnknownHolders(status.holders, now);
   }
 
@@ -173,12 +173,12 @@ export class Handoff {
 
   /** Records that the listeners of the last `release` effect have finished. */
   handleReleased(): void {
-    this.#listeners.finish();
+    this.#listenerProgress.finish();
   }
 
   /** Schedules a run of the listeners, so that a new listener gets the current assignment. */
   handleNewListener(): void {
-    this.#listeners.repeat();
+    this.#listenerProgress.repeat();
   }
 
   /**
@@ -193,14 +193,14 @@ export class Handoff {
   /** Advances the state machine, and returns the effects that the caller must carry out. */
   poll(now: number): readonly HandoffEffect[] {
     this.#checkFence(now);
-    this.#dueAt = this.#peers.checkTimeouts(wantsKeys(this.phase), now, this.#effects);
+    this.#nextWakeAt = this.#peers.checkTimeouts(wantsKeys(this.phase), now, this.#pendingEffects);
     if (this.#fence.kind === 'closed')
       this.#wakeAt(this.#fence.since + (this.#fence.isCutOff ? MAX_WAIT_MS : CONTACT_TIMEOUT_MS));
     this.#advancePhase(now);
     this.#updateAssignment();
     this.#sendStatuses(now);
     this.#repairView(now);
-    return this.#effects.splice(0);
+    return this.#pendingEffects.splice(0);
   }
 
   get #isInDoubt(): boolean {
@@ -211,13 +211,13 @@ export class Handoff {
     return this.phase === 'claiming' || this.#peers.hasPending('takeover');
   }
 
-  #query(peers: readonly HandoffPeer[]): void {
+  #queryPeers(peers: readonly HandoffPeer[]): void {
     if (this.phase !== 'idle') this.#peers.query(peers, this.phase === 'claiming' ? 'release' : 'takeover');
   }
 
-  #claim(now: number): void {
-    this.#state = { phase: 'claiming', since: now };
-    this.#query(this.#peers.all);
+  #claimKeys(now: number): void {
+    this.#phaseState = { phase: 'claiming', since: now };
+    this.#queryPeers(this.#peers.all);
   }
 
   /**
@@ -227,11 +227,11 @@ export class Handoff {
    */
   #queryUnknownHolders(holders: readonly NodeInstance[], now: number): void {
     for (const instance of holders) {
-      const known = this.#peers.find(instance);
-      if (known !== undefined && (known.isParticipant || known.state !== 'active')) continue;
+      const knownPeer = this.#peers.find(instance);
+      if (knownPeer !== undefined && (knownPeer.isParticipant || knownPeer.state !== 'active')) continue;
       const peer = this.#peers.findOrAdd(instance, this.#view, now);
       peer?.assumeClaim();
-      if (peer) this.#query([peer]);
+      if (peer) this.#queryPeers([peer]);
     }
   }
 
@@ -253,8 +253,8 @@ export class Handoff {
   #dropStaleState(now: number): void {
     if (this.#ownership.since === undefined) return;
     this.#ownership.since = undefined;
-    this.#listeners.markStale();
-    if (wantsKeys(this.phase)) this.#claim(now);
+    this.#listenerProgress.markStale();
+    if (wantsKeys(this.phase)) this.#claimKeys(now);
   }
 
   /**
@@ -271,14 +271,14 @@ export class Handoff {
       // over the local keys, so there is no need to query them.
       const wasInContact =
         fence.kind === 'open' || (fence.kind === 'lifted' && fence.toleratedLostCount === fence.lostCount);
-      if (!wasInContact) this.#query(this.#peers.all);
+      if (!wasInContact) this.#queryPeers(this.#peers.all);
       // Calls have already waited behind the fence, so that time counts towards the peers' timeout.
       // The peers still get at least MIN_ANSWER_MS.
-      const since =
+      const waitingSince =
         fence.kind === 'closed' && fence.isCutOff
           ? Math.max(fence.since, now + MIN_ANSWER_MS - MAX_WAIT_MS)
           : undefined;
-      if (since !== undefined) for (const peer of this.#peers.all) peer.continueWait(since);
+      if (waitingSince !== undefined) for (const peer of this.#peers.all) peer.continueWait(waitingSince);
     } else if (
       fence.kind === 'open' ||
       (fence.kind === 'lifted' && hasLostHalf(lostCount - fence.toleratedLostCount, respondingCount))
@@ -307,7 +307,7 @@ export class Handoff {
     else if (fence.kind === 'lifted') return;
     else if (now >= fence.since + MAX_WAIT_MS) this.#expireFence();
     else if (now >= fence.since + CONTACT_TIMEOUT_MS) {
-      if (!fence.isCutOff) this.#effects.push({ kind: 'warn', about: 'fenced' });
+      if (!fence.isCutOff) this.#pendingEffects.push({ kind: 'warn', about: 'fenced' });
       this.#fence = { ...fence, isCutOff: true };
       if (this.#view.quorum === 'minority') this.#dropStaleState(now);
     }
@@ -315,45 +315,50 @@ export class Handoff {
 
   #expireFence(): void {
     this.#fence = { kind: 'expired' };
-    this.#effects.push({ kind: 'warn', about: 'fenceExpired' });
+    this.#pendingEffects.push({ kind: 'warn', about: 'fenceExpired' });
     for (const peer of this.#peers.all) peer.giveUpIfUnanswered();
   }
 
   #advancePhase(now: number): void {
-    if (this.phase !== 'serving' && this.#listeners.isEmpty) this.#ownership.since = undefined;
-    if (this.phase === 'retiring' && this.#listeners.isEmpty) {
-      this.#state = { phase: 'idle', since: now };
+    if (this.phase !== 'serving' && this.#listenerProgress.isEmpty) this.#ownership.since = undefined;
+    if (this.phase === 'retiring' && this.#listenerProgress.isEmpty) {
+      this.#phaseState = { phase: 'idle', since: now };
       this.#peers.recordIdle();
     }
     // Claiming replaces all pending queries. So first wait until every peer has said whether it
     // took over the local keys.
     if (this.#view.isReady && !wantsKeys(this.phase) && !this.#peers.hasPending('takeover')) {
       for (const peer of this.#peers.all) if (peer.state === 'unreachable') peer.assumeClaim();
-      this.#claim(now);
+      this.#claimKeys(now);
       this.#wakeAt(now);
     }
-    if (this.phase !== 'claiming' || this.#isInDoubt || this.#listeners.isStale || this.#peers.hasPending('release'))
+    if (
+      this.phase !== 'claiming' ||
+      this.#isInDoubt ||
+      this.#listenerProgress.isStale ||
+      this.#peers.hasPending('release')
+    )
       return;
     // The response of a serving peer lists all workers that hold keys. If no peer is serving, wait
     // for gossip to introduce any workers that are starting at the same time.
     const knowsAllHolders =
       this.#view.nodes.size === 0 ||
       this.#peers.all.some(({ state, status }) => state === 'active' && status?.phase === 'serving');
-    const readyAt = this.#state.since + this.#options.gossipMs;
+    const readyAt = this.#phaseState.since + this.#options.gossipMs;
     if (!knowsAllHolders && now < readyAt) return this.#wakeAt(readyAt);
-    this.#state = { phase: 'serving', since: now };
+    this.#phaseState = { phase: 'serving', since: now };
     this.#ownership.since ??= now;
   }
 
   /** Recomputes which keys the worker owns, and starts the release of lost keys (rule 3). */
   #updateAssignment(): void {
-    const listeners = this.#listeners;
-    const { isStale } = listeners;
+    const listenerProgress = this.#listenerProgress;
+    const { isStale } = listenerProgress;
     this.#assignment = undefined;
     // While a peer may have taken over the local keys, the application's listeners must not run,
     // because they might save stale state. The listeners of a new worker first run when the worker
     // has its keys.
-    if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && listeners.isEmpty))) return;
+    if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && listenerProgress.isEmpty))) return;
     const peers = this.#peers.all;
     const assignment = new KeyAssignment(this.#view.self, {
       isOwner: this.phase === 'serving',
@@ -361,8 +366,9 @@ export class Handoff {
       unreleased: peers.flatMap(({ busy }) => busy),
       running: isStale ? [] : this.#options.running(),
     });
-    if (listeners.tryStart(assignment)) this.#effects.push({ kind: 'release', assignment: listeners.started, isStale });
-    this.#assignment = assignment.equals(listeners.started) ? listeners.started : assignment;
+    if (listenerProgress.tryStart(assignment))
+      this.#pendingEffects.push({ kind: 'release', assignment: listenerProgress.started, isStale });
+    this.#assignment = assignment.equals(listenerProgress.started) ? listenerProgress.started : assignment;
   }
 
   #sendStatuses(now: number): void {
@@ -373,12 +379,12 @@ export class Handoff {
       const dueAt = peer.schedule.dueAt(
         status,
         peer.silentSince !== undefined,
-        (hash) => this.#listeners.started.ownerOf(hash) === peer,
+        (hash) => this.#listenerProgress.started.ownerOf(hash) === peer,
       );
       if (dueAt > now) this.#wakeAt(dueAt);
       else {
         peer.schedule.recordRequest(status);
-        this.#effects.push({ kind: 'sendStatus', to: peer, status });
+        this.#pendingEffects.push({ kind: 'sendStatus', to: peer, status });
       }
     }
   }
@@ -390,38 +396,38 @@ export class Handoff {
    */
   #repairView(now: number): void {
     for (const peer of this.#peers.all) {
-      if (peer.needsViewSync(2 * this.#options.gossipMs, now)) this.#effects.push({ kind: 'syncView', peer });
+      if (peer.needsViewSync(2 * this.#options.gossipMs, now)) this.#pendingEffects.push({ kind: 'syncView', peer });
       this.#wakeAt(peer.syncDueAt);
     }
   }
 
   #statusFor(peer: HandoffPeer, { digest, instances }: ReturnType<PeerTable['holders']>, now: number): OwnershipStatus {
     const { self } = this.#view;
-    const { finished, started } = this.#listeners;
-    const claims = wantsKeys(this.phase) || finished.isOwner || started.isOwner;
-    const answers = peer.status?.question ?? 0;
+    const { finished, started } = this.#listenerProgress;
+    const claimsKeys = wantsKeys(this.phase) || finished.isOwner || started.isOwner;
+    const answeredQueryId = peer.status?.question ?? 0;
     return {
       nodeId: self.nodeId,
       epoch: self.epoch,
       address: self.address,
-      sequence: ++this.#sequence,
+      sequence: ++this.#sequenceNumber,
       tags: this.#ownership.tags,
       phase: this.phase,
-      claims,
-      busy: [...finished.busy].filter((hash) => !claims || outranks(peer, self, hash)),
+      claims: claimsKeys,
+      busy: [...finished.busy].filter((hash) => !claimsKeys || outranks(peer, self, hash)),
       question: peer.pendingQuery?.id ?? 0,
       toEpoch: peer.epoch,
-      answers,
+      answers: answeredQueryId,
       hasReleased: finished.yieldsTo(peer) && started.yieldsTo(peer),
       stoodInAt: peer.takenOverAt,
       sentAt: now,
       digest,
-      holders: answers !== 0 && peer.status?.digest !== digest ? instances : [],
+      holders: answeredQueryId !== 0 && peer.status?.digest !== digest ? instances : [],
     };
   }
 
   #wakeAt(time: number): void {
-    this.#dueAt = Math.min(this.#dueAt, time);
+    this.#nextWakeAt = Math.min(this.#nextWakeAt, time);
   }
 }
 

@@ -32,21 +32,21 @@ export class KeyAssignment {
   readonly isOwner: boolean;
   /** The keys that the local worker has lost, but keeps until their handlers have ended. */
   readonly busy: ReadonlySet<number>;
-  readonly #self: Claimant;
+  readonly #localClaimant: Claimant;
   readonly #claimants: ReadonlySet<Claimant>;
-  readonly #unreleased: ReadonlySet<number>;
+  readonly #unreleasedHashes: ReadonlySet<number>;
 
   constructor(self: Claimant, { isOwner, claimants, unreleased, running }: AssignmentParts = NO_KEYS) {
-    this.#self = self;
+    this.#localClaimant = self;
     this.isOwner = isOwner;
     this.#claimants = new Set(claimants);
-    this.#unreleased = new Set(unreleased.filter((hash) => this.#ranksHighest(hash)));
+    this.#unreleasedHashes = new Set(unreleased.filter((hash) => this.#ranksHighest(hash)));
     this.busy = new Set(running.filter((hash) => !this.owns(hash)));
   }
 
   /** Whether new calls for the key may start on the local worker. */
   owns(hash: number): boolean {
-    return this.#ranksHighest(hash) && (this.#unreleased.size === 0 || !this.#unreleased.has(hash));
+    return this.#ranksHighest(hash) && (this.#unreleasedHashes.size === 0 || !this.#unreleasedHashes.has(hash));
   }
 
   /**
@@ -71,25 +71,26 @@ export class KeyAssignment {
    * to the local worker.
    */
   ownerOf(hash: number): Claimant | undefined {
-    if (this.holds(hash)) return this.#self;
-    if (this.#unreleased.has(hash)) return undefined;
-    let best: Claimant | undefined;
-    for (const claimant of this.#claimants) if (best === undefined || outranks(claimant, best, hash)) best = claimant;
-    return best;
+    if (this.holds(hash)) return this.#localClaimant;
+    if (this.#unreleasedHashes.has(hash)) return undefined;
+    let topClaimant: Claimant | undefined;
+    for (const claimant of this.#claimants)
+      if (topClaimant === undefined || outranks(claimant, topClaimant, hash)) topClaimant = claimant;
+    return topClaimant;
   }
 
   equals(other: KeyAssignment): boolean {
     return (
       this.isOwner === other.isOwner &&
       isSameSet(this.#claimants, other.#claimants) &&
-      isSameSet(this.#unreleased, other.#unreleased) &&
+      isSameSet(this.#unreleasedHashes, other.#unreleasedHashes) &&
       isSameSet(this.busy, other.busy)
     );
   }
 
   #ranksHighest(hash: number): boolean {
     if (!this.isOwner) return false;
-    for (const claimant of this.#claimants) if (outranks(claimant, this.#self, hash)) return false;
+    for (const claimant of this.#claimants) if (outranks(claimant, this.#localClaimant, hash)) return false;
     return true;
   }
 }

@@ -49,9 +49,9 @@ export class ListenerProgress {
    * lets the caller skip the listeners that have already seen it.
    */
   tryStart(assignment: KeyAssignment): boolean {
-    const isSame = !this.isStale && assignment.equals(this.started);
-    if (this.#isRunning || (isSame && this.#trigger === 'change')) return false;
-    if (!isSame) this.started = assignment;
+    const isSameAssignment = !this.isStale && assignment.equals(this.started);
+    if (this.#isRunning || (isSameAssignment && this.#trigger === 'change')) return false;
+    if (!isSameAssignment) this.started = assignment;
     this.#isRunning = true;
     this.#trigger = 'change';
     return true;

@@ -59,9 +59,9 @@ export interface OwnershipStatus extends NodeInstance {
 }
 
 /** The state of a worker in the key handoff. `Handoff` lists the transitions. */
-export type Phase = (typeof PHASES)[number];
+export type Phase = (typeof HANDOFF_PHASES)[number];
 
-const PHASES = ['idle', 'claiming', 'serving', 'retiring'] as const;
+const HANDOFF_PHASES = ['idle', 'claiming', 'serving', 'retiring'] as const;
 
 /** Whether a worker in this phase wants keys. */
 export function wantsKeys(phase: Phase): boolean {
@@ -76,37 +76,41 @@ export function wantsKeys(phase: Phase): boolean {
 export function parseOwnershipStatus(json: unknown): OwnershipStatus {
   const tags = jsonProperty(json, 'tags') as Tags;
   expectTags(tags);
-  const phase = PHASES.find((name) => name === jsonText(json, 'phase'));
-  if (phase === undefined) throw new TypeError(`expected phase to be one of ${PHASES.join(', ')}`);
+  const phase = HANDOFF_PHASES.find((name) => name === jsonText(json, 'phase'));
+  if (phase === undefined) throw new TypeError(`expected phase to be one of ${HANDOFF_PHASES.join(', ')}`);
   return {
     ...parseNodeInstance(json),
-    sequence: numberIn(json, 'sequence'),
+    sequence: readNumberField(json, 'sequence'),
     tags,
     phase,
-    claims: booleanIn(json, 'claims'),
-    busy: jsonList(json, 'busy', (busy) => numberIn({ busy }, 'busy')),
-    question: numberIn(json, 'question'),
-    toEpoch: numberIn(json, 'toEpoch'),
-    answers: numberIn(json, 'answers'),
-    hasReleased: booleanIn(json, 'hasReleased'),
-    stoodInAt: jsonProperty(json, 'stoodInAt') === undefined ? undefined : numberIn(json, 'stoodInAt'),
-    sentAt: numberIn(json, 'sentAt'),
-    digest: numberIn(json, 'digest'),
+    claims: readBooleanField(json, 'claims'),
+    busy: jsonList(json, 'busy', (busy) => readNumberField({ busy }, 'busy')),
+    question: readNumberField(json, 'question'),
+    toEpoch: readNumberField(json, 'toEpoch'),
+    answers: readNumberField(json, 'answers'),
+    hasReleased: readBooleanField(json, 'hasReleased'),
+    stoodInAt: jsonProperty(json, 'stoodInAt') === undefined ? undefined : readNumberField(json, 'stoodInAt'),
+    sentAt: readNumberField(json, 'sentAt'),
+    digest: readNumberField(json, 'digest'),
     holders: jsonList(json, 'holders', parseNodeInstance),
   };
 }
 
 function parseNodeInstance(json: unknown): NodeInstance {
-  return { nodeId: jsonText(json, 'nodeId'), epoch: numberIn(json, 'epoch'), address: jsonText(json, 'address') };
+  return {
+    nodeId: jsonText(json, 'nodeId'),
+    epoch: readNumberField(json, 'epoch'),
+    address: jsonText(json, 'address'),
+  };
 }
 
-function numberIn(json: unknown, name: string): number {
+function readNumberField(json: unknown, name: string): number {
   const value = jsonProperty(json, name);
   if (typeof value === 'number' && Number.isFinite(value)) return value;
   throw new TypeError(`expected ${name} to be a number`);
 }
 
-function booleanIn(json: unknown, name: string): boolean {
+function readBooleanField(json: unknown, name: string): boolean {
   const value = jsonProperty(json, name);
   if (typeof value === 'boolean') return value;
   throw new TypeError(`expected ${name} to be true or false`);

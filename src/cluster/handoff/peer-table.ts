@@ -6,27 +6,27 @@ import { HandoffPeer, type Query } from './peer.ts';
 
 /** The other workers of a service, with the queries to them and the takeovers of their keys. */
 export class PeerTable {
-  readonly #byId = new Map<string, HandoffPeer>();
+  readonly #peersById = new Map<string, HandoffPeer>();
   /**
    * The peers whose keys the local worker has taken over. The list is cached, because
    * {@link recordServed} runs for every call.
    */
-  #takenOver: readonly HandoffPeer[] = [];
+  #takenOverPeers: readonly HandoffPeer[] = [];
   #lastServedAt: number | undefined;
   #lastQueryId = 0;
 
   get all(): readonly HandoffPeer[] {
-    return [...this.#byId.values()];
+    return [...this.#peersById.values()];
   }
 
   /** Whether any peer has yet to answer a query of this kind. */
   hasPending(kind: Query['kind']): boolean {
-    for (const { pendingQuery } of this.#byId.values()) if (pendingQuery?.kind === kind) return true;
+    for (const { pendingQuery } of this.#peersById.values()) if (pendingQuery?.kind === kind) return true;
     return false;
   }
 
   find({ nodeId, epoch }: NodeInstance): HandoffPeer | undefined {
-    const peer = this.#byId.get(nodeId);
+    const peer = this.#peersById.get(nodeId);
     return peer?.epoch === epoch ? peer : undefined;
   }
 
@@ -35,18 +35,18 @@ export class PeerTable {
    * worker, and for an instance that has left or was replaced by a restart.
    */
   findOrAdd(instance: NodeInstance, view: HandoffView, now: number): HandoffPeer | undefined {
-    const known = this.#byId.get(instance.nodeId);
-    if (known !== undefined && known.epoch >= instance.epoch) return this.find(instance);
+    const knownPeer = this.#peersById.get(instance.nodeId);
+    if (knownPeer !== undefined && knownPeer.epoch >= instance.epoch) return this.find(instance);
     const gossipState = gossipStateOf(instance, view);
     if (instance.nodeId === view.self.nodeId || gossipState === 'left') return undefined;
     const peer = new HandoffPeer(instance, this.#lastServedAt);
     peer.applyGossip(gossipState, now);
-    this.#byId.set(instance.nodeId, peer);
+    this.#peersById.set(instance.nodeId, peer);
     return peer;
   }
 
   remove(peer: HandoffPeer): void {
-    this.#byId.delete(peer.nodeId);
+    this.#peersById.delete(peer.nodeId);
   }
 
   /**
@@ -57,17 +57,20 @@ export class PeerTable {
     view: HandoffView,
     now: number,
   ): { readonly added: readonly HandoffPeer[]; readonly recovered: readonly HandoffPeer[] } {
-    const before = new Set(this.all.filter(({ isParticipant }) => isParticipant));
-    const recovered: HandoffPeer[] = [];
+    const formerParticipants = new Set(this.all.filter(({ isParticipant }) => isParticipant));
+    const recoveredPeers: HandoffPeer[] = [];
     for (const node of view.nodes.values())
       if (node.gossipState === 'ready' || node.gossipState === 'unready') this.findOrAdd(node, view, now);
     for (const peer of this.all) {
       const gossipState = gossipStateOf(peer, view);
       if (gossipState === 'left' || (gossipState === 'unknown' && peer.gossipState !== 'unknown')) this.remove(peer);
-      else if (peer.applyGossip(gossipState, now)) recovered.push(peer);
+      else if (peer.applyGossip(gossipState, now)) recoveredPeers.push(peer);
       peer.setTags(view.nodes.get(peer.nodeId)?.tags ?? peer.tags);
     }
-    return { added: this.all.filter((peer) => peer.isParticipant && !before.has(peer)), recovered };
+    return {
+      added: this.all.filter((peer) => peer.isParticipant && !formerParticipants.has(peer)),
+      recovered: recoveredPeers,
+    };
   }
 
   query(peers: readonly HandoffPeer[], kind: Query['kind']): void {
@@ -77,7 +80,7 @@ export class PeerTable {
   /** Records that a handler or a background job has started for a key. */
   recordServed(self: Claimant, hash: number, now: number): void {
     this.#lastServedAt = now;
-    for (const peer of this.#takenOver) if (outranks(peer, self, hash)) peer.recordTakeover(now);
+    for (const peer of this.#takenOverPeers) if (outranks(peer, self, hash)) peer.recordTakeover(now);
   }
 
   /**
@@ -93,22 +96,22 @@ export class PeerTable {
    * after `MAX_WAIT_MS`. Returns the time of the next check.
    */
   checkTimeouts(wantsKeys: boolean, now: number, effects: HandoffEffect[]): number {
-    let dueAt = Number.POSITIVE_INFINITY;
-    for (const peer of this.#byId.values()) {
-      const about = peer.checkTimeout(wantsKeys, now);
-      if (about) effects.push({ kind: 'warn', about, nodeId: peer.nodeId });
-      dueAt = Math.min(dueAt, peer.silenceDueAt);
+    let nextTimeoutAt = Number.POSITIVE_INFINITY;
+    for (const peer of this.#peersById.values()) {
+      const warningTopic = peer.checkTimeout(wantsKeys, now);
+      if (warningTopic) effects.push({ kind: 'warn', about: warningTopic, nodeId: peer.nodeId });
+      nextTimeoutAt = Math.min(nextTimeoutAt, peer.silenceDueAt);
     }
-    this.#takenOver = this.all.filter(({ isTakenOver }) => isTakenOver);
-    return dueAt;
+    this.#takenOverPeers = this.all.filter(({ isTakenOver }) => isTakenOver);
+    return nextTimeoutAt;
   }
 
   /** Returns the peers that may hold keys, and a checksum of those peers and the local worker. */
   holders(self: Claimant): { readonly digest: number; readonly instances: readonly NodeInstance[] } {
-    const holders = this.all.filter(({ mayHoldKeys }) => mayHoldKeys);
+    const keyHolders = this.all.filter(({ mayHoldKeys }) => mayHoldKeys);
     return {
-      digest: [self, ...holders].reduce((sum, { idHash, epoch }) => (sum ^ mix(idHash ^ epoch)) >>> 0, 0),
-      instances: holders.map(({ nodeId, epoch, address }) => ({ nodeId, epoch, address })),
+      digest: [self, ...keyHolders].reduce((sum, { idHash, epoch }) => (sum ^ mix(idHash ^ epoch)) >>> 0, 0),
+      instances: keyHolders.map(({ nodeId, epoch, address }) => ({ nodeId, epoch, address })),
     };
   }
 }

@@ -64,7 +64,7 @@ export class HandoffPeer implements Claimant {
    */
   #isConfirmedDead = false;
   /** Whether the peer claims keys, according to its latest status or to {@link assumeClaim}. */
-  #claims = false;
+  #claimsKeys = false;
   #lastStatusAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -128,7 +128,7 @@ export class HandoffPeer implements Claimant {
 
   /** Whether the local worker must not serve the keys for which the peer ranks higher. */
   get isClaimant(): boolean {
-    return this.#state === 'active' ? this.#claims : this.#gossipState === 'ready';
+    return this.#state === 'active' ? this.#claimsKeys : this.#gossipState === 'ready';
   }
 
   /** Whether the peer competes for keys, and nothing indicates that it is about to release them. */
@@ -164,7 +164,7 @@ export class HandoffPeer implements Claimant {
   get isReleasing(): boolean {
     return (
       this.#state === 'active' &&
-      (this.busy.length > 0 || (this.#claims && (this.#gossipState !== 'ready' || !this.isStableClaimant)))
+      (this.busy.length > 0 || (this.#claimsKeys && (this.#gossipState !== 'ready' || !this.isStableClaimant)))
     );
   }
 
@@ -187,18 +187,22 @@ export class HandoffPeer implements Claimant {
 
   /** Applies what gossip reports. Returns true if the peer has recovered from a failure. */
   applyGossip(gossipState: GossipState, now: number): boolean {
-    const [before, state] = [this.#gossipState, this.#state];
-    if (gossipState === before) return false;
+    const [formerGossipState, formerState] = [this.#gossipState, this.#state];
+    if (gossipState === formerGossipState) return false;
     this.#gossipState = gossipState;
     // If gossip reports the failure of a peer that has just sent a status, the peer is probably
     // alive and its refutation is still spreading. It also relies on the response that it got. So
     // contact the peer once more before taking over its keys.
-    if (gossipState === 'failed' && state === 'active' && now - this.#lastStatusAt < LATE_GOSSIP_MS)
+    if (gossipState === 'failed' && formerState === 'active' && now - this.#lastStatusAt < LATE_GOSSIP_MS)
       this.schedule.forceResend();
     else if (gossipState === 'failed') this.#giveUp('failed');
-    else if (gossipState === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))
+    else if (
+      gossipState === 'ready' ||
+      formerState === 'failed' ||
+      (formerState === 'unreachable' && formerGossipState === 'ready')
+    )
       this.assumeClaim();
-    return state === 'failed' && this.#state === 'active';
+    return formerState === 'failed' && this.#state === 'active';
   }
 
   /** Stores the tags that gossip reports for the peer. */
@@ -208,8 +212,8 @@ export class HandoffPeer implements Claimant {
 
   /** Assumes that the peer wants its keys, until its next status says otherwise. */
   assumeClaim(): void {
-    if (!this.#claims) this.schedule.forceResend();
-    this.#claims = true;
+    if (!this.#claimsKeys) this.schedule.forceResend();
+    this.#claimsKeys = true;
     this.#state = 'active';
     this.#isConfirmedDead = false;
   }
@@ -225,7 +229,7 @@ export class HandoffPeer implements Claimant {
     this.#status = status;
     this.#state = 'active';
     this.#isConfirmedDead = false;
-    this.#claims = status.claims;
+    this.#claimsKeys = status.claims;
     this.#silence = undefined;
     if (this.#gossipState === 'unknown') this.#tags = status.tags;
     const isAnswer = status.toEpoch === localEpoch && status.answers === this.#pendingQuery?.id;
@@ -315,7 +319,7 @@ export class HandoffPeer implements Claimant {
   /** Stops waiting for the peer. */
   #giveUp(state: Exclude<PeerState, 'active'>): void {
     this.#state = state;
-    this.#claims = false;
+    this.#claimsKeys = false;
     this.#pendingQuery = undefined;
     this.#silence = undefined;
   }

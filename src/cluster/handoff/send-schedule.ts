@@ -6,10 +6,10 @@ import { type OwnershipStatus, wantsKeys } from './ownership-status.ts';
  * flight.
  */
 export class SendSchedule {
-  #lastSent: OwnershipStatus | undefined;
-  #inFlight: OwnershipStatus | undefined;
+  #lastSentStatus: OwnershipStatus | undefined;
+  #statusInFlight: OwnershipStatus | undefined;
   #mustResend = false;
-  #failures = 0;
+  #failureCount = 0;
   #retryAt = Number.NEGATIVE_INFINITY;
 
   /** Forces a request even if nothing has changed, to get the peer's status in the response. */
@@ -25,16 +25,17 @@ export class SendSchedule {
    * @param isPeersKey whether a key is moving to the peer, which therefore waits for its release
    */
   dueAt(next: OwnershipStatus, isAwaited: boolean, isPeersKey: (hash: number) => boolean): number {
-    const last = this.#lastSent;
-    if (this.#inFlight) return Number.POSITIVE_INFINITY;
-    const hasChanged = last === undefined ? next.phase !== 'idle' : isRelevantChange(next, last, isPeersKey);
+    const lastSentStatus = this.#lastSentStatus;
+    if (this.#statusInFlight) return Number.POSITIVE_INFINITY;
+    const hasChanged =
+      lastSentStatus === undefined ? next.phase !== 'idle' : isRelevantChange(next, lastSentStatus, isPeersKey);
     if (hasChanged || this.#mustResend) return this.#retryAt;
-    return isAwaited && last ? last.sentAt + KEEPALIVE_MS : Number.POSITIVE_INFINITY;
+    return isAwaited && lastSentStatus ? lastSentStatus.sentAt + KEEPALIVE_MS : Number.POSITIVE_INFINITY;
   }
 
   recordRequest(status: OwnershipStatus): void {
-    this.#lastSent = status;
-    this.#inFlight = status;
+    this.#lastSentStatus = status;
+    this.#statusInFlight = status;
     this.#mustResend = false;
   }
 
@@ -43,17 +44,17 @@ export class SendSchedule {
    * its request if the response is lost.
    */
   recordResponse(status: OwnershipStatus): void {
-    this.#lastSent = status;
+    this.#lastSentStatus = status;
     this.#retryAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Ends the request in flight, and returns the status that it carried. */
   finishRequest(hasFailed: boolean, now: number): OwnershipStatus | undefined {
-    const request = this.#inFlight;
-    this.#inFlight = undefined;
+    const request = this.#statusInFlight;
+    this.#statusInFlight = undefined;
     this.#mustResend ||= hasFailed;
-    this.#retryAt = hasFailed ? now + Math.min(FIRST_RETRY_MS * 2 ** this.#failures, KEEPALIVE_MS) : now;
-    this.#failures = hasFailed ? this.#failures + 1 : 0;
+    this.#retryAt = hasFailed ? now + Math.min(FIRST_RETRY_MS * 2 ** this.#failureCount, KEEPALIVE_MS) : now;
+    this.#failureCount = hasFailed ? this.#failureCount + 1 : 0;
     return request;
   }
 }
@@ -76,8 +77,8 @@ function isRelevantChange(
   // What remains is the release of keys whose handlers were still running. That matters if it was
   // the last such key, or if the key moves to this peer.
   if (last.busy.length === 0) return false;
-  const busy = new Set(next.busy);
-  return busy.size === 0 || last.busy.some((hash) => !busy.has(hash) && isPeersKey(hash));
+  const busyKeys = new Set(next.busy);
+  return busyKeys.size === 0 || last.busy.some((hash) => !busyKeys.has(hash) && isPeersKey(hash));
 }
 
 const FIRST_RETRY_MS = 100;

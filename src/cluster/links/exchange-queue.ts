@@ -32,15 +32,15 @@ interface ExchangeQueueOptions {
  */
 export class ExchangeQueue {
   readonly #options: ExchangeQueueOptions;
-  readonly #maxRunning: number;
-  readonly #waiting = new Map<string, QueuedExchange>();
-  readonly #running = new Map<string, QueuedExchange>();
-  readonly #pausing = new Map<string, ScheduledTask>();
+  readonly #maxRunningExchanges: number;
+  readonly #waitingExchanges = new Map<string, QueuedExchange>();
+  readonly #runningExchanges = new Map<string, QueuedExchange>();
+  readonly #pauseTimers = new Map<string, ScheduledTask>();
   #isClosed = false;
 
   constructor(options: ExchangeQueueOptions) {
     this.#options = options;
-    this.#maxRunning = options.maxRunning ?? MAX_RUNNING;
+    this.#maxRunningExchanges = options.maxRunning ?? MAX_RUNNING_EXCHANGES;
   }
 
   /**
@@ -50,7 +50,7 @@ export class ExchangeQueue {
    */
   add(to: NodeDestination, isVerified = false): void {
     const queueKey = `${isVerified} ${to.nodeId}`;
-    if (!this.#mergeWithActive(to) && this.#waiting.get(queueKey)?.to.address !== to.address)
+    if (!this.#mergeWithActive(to) && this.#waitingExchanges.get(queueKey)?.to.address !== to.address)
       this.#enqueue({ to, queueKey, repeats: 0, refusals: 0 });
   }
 
@@ -62,18 +62,19 @@ export class ExchangeQueue {
    * would take a million connections in a cluster of a thousand.
    */
   addActive(nodes: readonly NodeInfo[]): void {
-    const others = nodes.filter(({ isLocal, state }) => !isLocal && isActive(state));
-    const fanout = Math.ceil(Math.log(others.length + 1)) + EXTRA_FANOUT;
-    const targets = others.length <= fanout ? others : shuffled(others, this.#options.random).slice(0, fanout);
+    const activePeers = nodes.filter(({ isLocal, state }) => !isLocal && isActive(state));
+    const fanout = Math.ceil(Math.log(activePeers.length + 1)) + EXTRA_FANOUT;
+    const targets =
+      activePeers.length <= fanout ? activePeers : shuffled(activePeers, this.#options.random).slice(0, fanout);
     for (const { nodeId, address } of targets) this.add({ nodeId, address });
   }
 
   /** Drops the queued exchanges, and starts no new ones. Idempotent. */
   close(): void {
     this.#isClosed = true;
-    this.#waiting.clear();
-    for (const timer of this.#pausing.values()) timer.cancel();
-    this.#pausing.clear();
+    this.#waitingExchanges.clear();
+    for (const timer of this.#pauseTimers.values()) timer.cancel();
+    this.#pauseTimers.clear();
   }
 
   /**
@@ -82,52 +83,52 @@ export class ExchangeQueue {
    */
   #mergeWithActive(to: NodeDestination): boolean {
     const key = destinationKey(to);
-    const running = this.#running.get(key);
-    if (running) running.isRequestedAgain = true;
-    return running !== undefined || this.#pausing.has(key);
+    const runningExchange = this.#runningExchanges.get(key);
+    if (runningExchange) runningExchange.isRequestedAgain = true;
+    return runningExchange !== undefined || this.#pauseTimers.has(key);
   }
 
   #enqueue(entry: Omit<QueuedExchange, 'isRequestedAgain'>): void {
     if (this.#isClosed) return;
-    this.#waiting.set(entry.queueKey, { ...entry, isRequestedAgain: false });
-    const [oldest = ''] = this.#waiting.keys();
-    if (this.#waiting.size > MAX_WAITING) this.#waiting.delete(oldest);
-    this.#startWaiting();
+    this.#waitingExchanges.set(entry.queueKey, { ...entry, isRequestedAgain: false });
+    const [oldest = ''] = this.#waitingExchanges.keys();
+    if (this.#waitingExchanges.size > MAX_WAITING_EXCHANGES) this.#waitingExchanges.delete(oldest);
+    this.#startWaitingExchanges();
   }
 
   /** Queues an exchange again, unless a newer request for the same node is already waiting. */
   #enqueueAgain(entry: Omit<QueuedExchange, 'isRequestedAgain'>): void {
-    if (!this.#waiting.has(entry.queueKey)) this.#enqueue(entry);
+    if (!this.#waitingExchanges.has(entry.queueKey)) this.#enqueue(entry);
   }
 
-  #startWaiting(): void {
-    for (const [queueKey, entry] of this.#waiting) {
-      if (this.#running.size >= this.#maxRunning) return;
-      this.#waiting.delete(queueKey);
+  #startWaitingExchanges(): void {
+    for (const [queueKey, entry] of this.#waitingExchanges) {
+      if (this.#runningExchanges.size >= this.#maxRunningExchanges) return;
+      this.#waitingExchanges.delete(queueKey);
       if (this.#mergeWithActive(entry.to)) continue;
       const key = destinationKey(entry.to);
-      this.#running.set(key, entry);
-      void this.#run(key, entry);
+      this.#runningExchanges.set(key, entry);
+      void this.#runExchange(key, entry);
     }
   }
 
-  async #run(key: string, entry: QueuedExchange): Promise<void> {
+  async #runExchange(key: string, entry: QueuedExchange): Promise<void> {
     const { to, repeats, refusals } = entry;
     const pauseMs = await this.#options.exchange(to);
-    this.#running.delete(key);
-    if (pauseMs !== undefined && refusals < MAX_REFUSALS) this.#pause(key, pauseMs, entry);
-    else if (entry.isRequestedAgain && repeats < MAX_REPEATS)
+    this.#runningExchanges.delete(key);
+    if (pauseMs !== undefined && refusals < MAX_EXCHANGE_REFUSALS) this.#pauseExchange(key, pauseMs, entry);
+    else if (entry.isRequestedAgain && repeats < MAX_EXCHANGE_REPEATS)
       this.#enqueueAgain({ ...entry, repeats: repeats + 1, refusals: 0 });
-    this.#startWaiting();
+    this.#startWaitingExchanges();
   }
 
-  #pause(key: string, pauseMs: number, entry: QueuedExchange): void {
+  #pauseExchange(key: string, pauseMs: number, entry: QueuedExchange): void {
     if (this.#isClosed) return;
     const resume = (): void => {
-      this.#pausing.delete(key);
+      this.#pauseTimers.delete(key);
       this.#enqueueAgain({ ...entry, refusals: entry.refusals + 1 });
     };
-    this.#pausing.set(key, this.#options.clock.schedule(pauseMs, resume, { unref: true }));
+    this.#pauseTimers.set(key, this.#options.clock.schedule(pauseMs, resume, { unref: true }));
   }
 }
 
@@ -142,20 +143,20 @@ interface QueuedExchange {
   isRequestedAgain: boolean;
 }
 
-const MAX_RUNNING = 4;
+const MAX_RUNNING_EXCHANGES = 4;
 /**
  * The maximum length of the queue. A full queue of unresponsive nodes takes three minutes to work
  * off. The periodic exchanges make up for requests that are dropped.
  */
-const MAX_WAITING = 256;
+const MAX_WAITING_EXCHANGES = 256;
 /** A change is sent to this many nodes in addition to `ln n`, so that a node is rarely missed. */
 const EXTRA_FANOUT = 6;
 /**
  * The maximum number of consecutive exchanges with one node. Even a list of 10,000 members with the
  * longest tags needs fewer, so a node that needs more would never finish.
  */
-const MAX_REPEATS = 100;
+const MAX_EXCHANGE_REPEATS = 100;
 /**
  * How often an exchange is retried with a busy node before it is left to the periodic exchanges.
  */
-const MAX_REFUSALS = 5;
+const MAX_EXCHANGE_REFUSALS = 5;

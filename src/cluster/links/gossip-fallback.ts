@@ -36,10 +36,10 @@ interface GossipFallbackOptions {
 export class GossipFallback {
   readonly #options: GossipFallbackOptions;
   /** The UDP path to each tested member, by node id. */
-  readonly #paths = new Map<string, UdpPath>();
-  readonly #blocked = new Set<UdpPath>();
-  readonly #sending = new Set<Promise<void>>();
-  #catchUp: ScheduledTask | undefined;
+  readonly #udpPaths = new Map<string, UdpPath>();
+  readonly #blockedPaths = new Set<UdpPath>();
+  readonly #pendingSends = new Set<Promise<void>>();
+  #catchUpSyncTimer: ScheduledTask | undefined;
   #isClosed = false;
 
   constructor(options: GossipFallbackOptions) {
@@ -48,7 +48,7 @@ export class GossipFallback {
 
   /** Whether the gossip with any member travels over an RPC connection. */
   get isInUse(): boolean {
-    return this.#blocked.size > 0;
+    return this.#blockedPaths.size > 0;
   }
 
   /**
@@ -56,25 +56,25 @@ export class GossipFallback {
    * the RPC connection too. If both copies arrive, the receiver drops the second.
    */
   send(packet: Uint8Array, gossipAddress: string): void {
-    for (const path of this.#blocked) {
+    for (const path of this.#blockedPaths) {
       if (path.node.gossipAddress !== gossipAddress || path.packets >= MAX_PACKETS_IN_FLIGHT) continue;
       path.packets++;
       // Ignore errors, because gossip tolerates lost packets.
-      const onEnd = (): void => {
+      const onSendEnd = (): void => {
         path.packets--;
-        this.#sending.delete(sending);
+        this.#pendingSends.delete(pendingSend);
       };
-      const sending: Promise<void> = this.#options.calls
+      const pendingSend: Promise<void> = this.#options.calls
         .call(this.#calleeOf(path), gossipMethod, packet)
-        .then(onEnd, onEnd);
-      this.#sending.add(sending);
+        .then(onSendEnd, onSendEnd);
+      this.#pendingSends.add(pendingSend);
     }
   }
 
   /** Tests whether UDP reaches a member, unless a test is already running. */
   test(nodeId: string): void {
-    const path = this.#pathOf(nodeId);
-    if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#runTest(path);
+    const path = this.#udpPathOf(nodeId);
+    if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#testUdpPath(path);
   }
 
   /**
@@ -82,19 +82,22 @@ export class GossipFallback {
    * If most known paths are blocked, also tests the path to a new or returning member.
    */
   handleMemberChange({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
-    const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
-    const known = this.#paths.get(nodeId);
-    if (known && (known.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blocked.has(known))))
+    const isMostlyBlocked = 2 * this.#blockedPaths.size > this.#udpPaths.size;
+    const knownPath = this.#udpPaths.get(nodeId);
+    if (
+      knownPath &&
+      (knownPath.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blockedPaths.has(knownPath)))
+    )
       this.forget(nodeId);
-    if (isMostlyBlocked && state === 'alive' && !this.#paths.has(nodeId)) this.test(nodeId);
+    if (isMostlyBlocked && state === 'alive' && !this.#udpPaths.has(nodeId)) this.test(nodeId);
   }
 
   forget(nodeId: string): void {
-    const path = this.#paths.get(nodeId);
+    const path = this.#udpPaths.get(nodeId);
     if (path === undefined) return;
     path.nextTest?.cancel();
-    this.#blocked.delete(path);
-    this.#paths.delete(nodeId);
+    this.#blockedPaths.delete(path);
+    this.#udpPaths.delete(nodeId);
   }
 
   /**
@@ -102,14 +105,14 @@ export class GossipFallback {
    * @throws RpcError `FAILED_PRECONDITION` if the peer is unknown or the fallback is off
    */
   handleState(nodeId: string, state: UdpState): void {
-    const path = this.#pathOf(nodeId);
+    const path = this.#udpPathOf(nodeId);
     if (path === undefined)
       throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} cannot gossip over a link here`);
     if (state !== 'unknown') this.#setState(path, state);
   }
 
   handleEcho({ isReply, nodeId }: Echo): void {
-    if (isReply) return this.#paths.get(nodeId)?.echoed?.resolve();
+    if (isReply) return this.#udpPaths.get(nodeId)?.echoed?.resolve();
     const node = this.#options.swim.node(nodeId);
     if (node !== undefined) this.#sendEcho(node, true);
   }
@@ -117,64 +120,64 @@ export class GossipFallback {
   /** Waits for the packets in flight, such as a leave message. */
   async flush(): Promise<void> {
     const { runtime, settings } = this.#options;
-    if (this.#sending.size > 0)
-      await waitFor(Promise.all(this.#sending), { clock: runtime.clock, ms: settings.leaveLingerMs });
+    if (this.#pendingSends.size > 0)
+      await waitFor(Promise.all(this.#pendingSends), { clock: runtime.clock, ms: settings.leaveLingerMs });
   }
 
   /** Stops all tests and forgets all paths. Idempotent. */
   close(): void {
     this.#isClosed = true;
-    this.#catchUp?.cancel();
-    for (const nodeId of [...this.#paths.keys()]) this.forget(nodeId);
+    this.#catchUpSyncTimer?.cancel();
+    for (const nodeId of [...this.#udpPaths.keys()]) this.forget(nodeId);
   }
 
-  #pathOf(nodeId: string): UdpPath | undefined {
+  #udpPathOf(nodeId: string): UdpPath | undefined {
     const node = this.#options.swim.node(nodeId);
     if (this.#isClosed || !this.#options.settings.reliablePing || !node || node.isLocal || node.state === 'left')
       return undefined;
-    if (this.#paths.get(nodeId)?.node.epoch !== node.epoch) this.forget(nodeId);
-    const path = this.#paths.get(nodeId) ?? { node, packets: 0, testedAt: Number.NEGATIVE_INFINITY };
-    this.#paths.set(nodeId, path);
+    if (this.#udpPaths.get(nodeId)?.node.epoch !== node.epoch) this.forget(nodeId);
+    const path = this.#udpPaths.get(nodeId) ?? { node, packets: 0, testedAt: Number.NEGATIVE_INFINITY };
+    this.#udpPaths.set(nodeId, path);
     return Object.assign(path, { node });
   }
 
   /** Tests one UDP path, and schedules the next test if the path is blocked. Never rejects. */
-  async #runTest(path: UdpPath): Promise<void> {
+  async #testUdpPath(path: UdpPath): Promise<void> {
     const { runtime, swim } = this.#options;
     const { nodeId } = path.node;
     path.isTesting = true;
     path.testedAt = runtime.clock.now();
     try {
-      await (this.#blocked.has(path) ? this.#testBlocked(path) : this.#testOpen(path));
+      await (this.#blockedPaths.has(path) ? this.#testBlockedPath(path) : this.#testOpenPath(path));
     } catch (thrown) {
       const { code, message } = RpcError.from(thrown);
       path.isUnsupported = code === 'UNIMPLEMENTED';
       runtime.logger.debug('could not test the UDP path to a node', { nodeId, reason: message });
-      if (this.#isCurrent(path) && !isActive(swim.node(nodeId)?.state ?? 'left')) this.forget(nodeId);
+      if (this.#isCurrentPath(path) && !isActive(swim.node(nodeId)?.state ?? 'left')) this.forget(nodeId);
     } finally {
       path.isTesting = false;
       this.#scheduleTest(path);
     }
   }
 
-  async #testOpen(path: UdpPath): Promise<void> {
+  async #testOpenPath(path: UdpPath): Promise<void> {
     // First check that the peer supports the fallback. An older release rejects this call. It would
     // ignore the echoes, so its UDP path would wrongly look blocked.
     await this.#sendState(path, 'unknown');
-    if (await this.#isEchoed(path, ECHOES)) return;
+    if (await this.#isEchoed(path, ECHOES_PER_TEST)) return;
     await this.#sendState(path, 'blocked');
     this.#setState(path, 'blocked');
-    if (!this.#blocked.has(path)) return;
+    if (!this.#blockedPaths.has(path)) return;
     const { swim, runtime } = this.#options;
-    const isDue = ({ nodeId, state, isLocal }: NodeInfo): boolean => {
-      const other = this.#paths.get(nodeId);
+    const isDueForTest = ({ nodeId, state, isLocal }: NodeInfo): boolean => {
+      const otherPath = this.#udpPaths.get(nodeId);
       return (
         state === 'alive' &&
         !isLocal &&
-        (!other || (!this.#blocked.has(other) && runtime.clock.now() - other.testedAt > RETEST_MS))
+        (!otherPath || (!this.#blockedPaths.has(otherPath) && runtime.clock.now() - otherPath.testedAt > UDP_RETEST_MS))
       );
     };
-    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FOLLOW_UP_TESTS))
+    for (const { nodeId } of shuffled(swim.nodes().filter(isDueForTest), runtime.random).slice(0, FOLLOW_UP_TESTS))
       this.test(nodeId);
   }
 
@@ -182,7 +185,7 @@ export class GossipFallback {
    * Tests whether a blocked UDP path works again. A failed test includes an RPC call. That keeps
    * the connection open, so that tunneled gossip need not wait for a handshake.
    */
-  async #testBlocked(path: UdpPath): Promise<void> {
+  async #testBlockedPath(path: UdpPath): Promise<void> {
     if (!(await this.#isEchoed(path, 1))) return;
     this.#setState(path, 'open');
     await this.#sendState(path, 'open');
@@ -193,28 +196,28 @@ export class GossipFallback {
    * @throws RpcError if the peer does not respond to an RPC call either
    */
   async #isEchoed(path: UdpPath, count: number): Promise<boolean> {
-    const echoed = new Deferred<void>();
-    const pause = { clock: this.#options.runtime.clock, ms: ECHO_SPACING_MS };
-    path.echoed = echoed;
-    for (let sent = 0; sent < count && this.#isCurrent(path); sent++) {
+    const echoReceived = new Deferred<void>();
+    const pauseOptions = { clock: this.#options.runtime.clock, ms: ECHO_SPACING_MS };
+    path.echoed = echoReceived;
+    for (let echoesSent = 0; echoesSent < count && this.#isCurrentPath(path); echoesSent++) {
       this.#sendEcho(path.node, false);
-      if ((await waitFor(echoed.promise, pause)) === 'done') return true;
+      if ((await waitFor(echoReceived.promise, pauseOptions)) === 'done') return true;
     }
     // Waiting for the round trip of a call gives a distant or busy peer time to reply to the
     // echoes.
-    await this.#sendState(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
-    return (await waitFor(echoed.promise, pause)) === 'done';
+    await this.#sendState(path, this.#blockedPaths.has(path) ? 'blocked' : 'unknown');
+    return (await waitFor(echoReceived.promise, pauseOptions)) === 'done';
   }
 
   async #sendState(path: UdpPath, state: UdpState): Promise<void> {
     const { calls } = this.#options;
-    if (!this.#isCurrent(path)) throw new RpcError('CANCELLED', 'One of the two nodes has left');
+    if (!this.#isCurrentPath(path)) throw new RpcError('CANCELLED', 'One of the two nodes has left');
     try {
       await calls.call(this.#calleeOf(path), udpMethod, state);
     } catch (error) {
       // The call may have timed out because its connection uses QUIC, which needs UDP too. Retry on
       // a new connection, which falls back to TLS.
-      if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node))
+      if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrentPath(path) || !calls.retire(path.node))
         throw error;
       await calls.call(this.#calleeOf(path), udpMethod, state);
     }
@@ -223,32 +226,36 @@ export class GossipFallback {
   #setState(path: UdpPath, state: 'open' | 'blocked'): void {
     const isBlocked = state === 'blocked';
     if (
-      !this.#isCurrent(path) ||
-      isBlocked === this.#blocked.has(path) ||
-      (isBlocked && this.#blocked.size >= MAX_LINKS)
+      !this.#isCurrentPath(path) ||
+      isBlocked === this.#blockedPaths.has(path) ||
+      (isBlocked && this.#blockedPaths.size >= MAX_TUNNELED_PEERS)
     )
       return;
     const { runtime, sync } = this.#options;
-    if (isBlocked) this.#blocked.add(path);
-    else this.#blocked.delete(path);
+    if (isBlocked) this.#blockedPaths.add(path);
+    else this.#blockedPaths.delete(path);
     runtime.logger.debug(`gossip with a node uses ${isBlocked ? 'its link, because UDP is blocked' : 'UDP again'}`, {
       nodeId: path.node.nodeId,
     });
     this.#scheduleTest(path);
-    if (!isBlocked || this.#blocked.size > 1) return;
+    if (!isBlocked || this.#blockedPaths.size > 1) return;
     // Membership updates were lost while UDP was blocked, so exchange membership lists now. Repeat
     // that a little later, because more updates may be lost until the other paths have been tested.
     sync(path.node);
-    this.#catchUp?.cancel();
-    this.#catchUp = runtime.clock.schedule(CATCH_UP_MS, () => this.#blocked.has(path) && sync(path.node), {
-      unref: true,
-    });
+    this.#catchUpSyncTimer?.cancel();
+    this.#catchUpSyncTimer = runtime.clock.schedule(
+      CATCH_UP_MS,
+      () => this.#blockedPaths.has(path) && sync(path.node),
+      {
+        unref: true,
+      },
+    );
   }
 
   #scheduleTest(path: UdpPath): void {
     path.nextTest?.cancel();
-    if (this.#blocked.has(path))
-      path.nextTest = this.#options.runtime.clock.schedule(RETEST_MS, () => this.test(path.node.nodeId), {
+    if (this.#blockedPaths.has(path))
+      path.nextTest = this.#options.runtime.clock.schedule(UDP_RETEST_MS, () => this.test(path.node.nodeId), {
         unref: true,
       });
   }
@@ -261,8 +268,8 @@ export class GossipFallback {
     return { nodeId, address, timeoutMs: Math.max(MIN_TIMEOUT_MS, 2 * this.#options.settings.probeTimeoutMs) };
   }
 
-  #isCurrent(path: UdpPath): boolean {
-    return this.#paths.get(path.node.nodeId) === path;
+  #isCurrentPath(path: UdpPath): boolean {
+    return this.#udpPaths.get(path.node.nodeId) === path;
   }
 }
 
@@ -283,7 +290,7 @@ interface UdpPath {
  * How many echo datagrams a test sends before it considers a UDP path blocked. With 30 % loss each
  * way, a working path fails one in 50,000 tests.
  */
-const ECHOES = 16;
+const ECHOES_PER_TEST = 16;
 const ECHO_SPACING_MS = 10;
 /**
  * How many other members are tested when a UDP path turns out to be blocked. If over a third of all
@@ -295,10 +302,10 @@ const FOLLOW_UP_TESTS = 3;
  * How often a blocked UDP path is tested again. This is shorter than the idle timeout of a
  * connection between nodes, so that the tests keep the connection open.
  */
-const RETEST_MS = 5_000;
+const UDP_RETEST_MS = 5_000;
 const CATCH_UP_MS = 1_500;
 /** The minimum timeout of a call. It leaves time to try QUIC first and then fall back to TLS. */
 const MIN_TIMEOUT_MS = 1_000;
 const MAX_PACKETS_IN_FLIGHT = 32;
 /** The maximum number of peers with which gossip is tunneled. Each peer takes two sockets. */
-const MAX_LINKS = 256;
+const MAX_TUNNELED_PEERS = 256;

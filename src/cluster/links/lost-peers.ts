@@ -33,11 +33,11 @@ export class LostPeers {
 
   /** Looks for vanished peers every few seconds from now on. */
   start(): void {
-    const check = (): void => {
+    const checkLostPeers = (): void => {
       this.start();
-      this.#callOne();
+      this.#callOnePeer();
     };
-    this.#timer = this.#options.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
+    this.#timer = this.#options.clock.schedule(CHECK_EVERY_MS, checkLostPeers, { unref: true });
   }
 
   /**
@@ -45,7 +45,11 @@ export class LostPeers {
    * of the local node has listed as alive.
    */
   record({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
-    keepRecent(this.#peers, { key: nodeId, value: { address, epoch, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
+    keepRecent(this.#peers, {
+      key: nodeId,
+      value: { address, epoch, calls: 0, dueMs: 0 },
+      limit: MAX_REMEMBERED_PEERS,
+    });
   }
 
   /**
@@ -65,13 +69,13 @@ export class LostPeers {
    * Calls at most one vanished peer, so that calls to nodes that have really left do not hold up
    * other exchanges.
    */
-  #callOne(): void {
+  #callOnePeer(): void {
     const { clock, node, exchange } = this.#options;
     const now = clock.now();
     for (const [nodeId, peer] of this.#peers) {
-      if (peer.calls >= MAX_CALLS || peer.dueMs > now || isListedAt(node(nodeId), peer.address)) continue;
+      if (peer.calls >= MAX_CALLS_PER_PEER || peer.dueMs > now || isListedAt(node(nodeId), peer.address)) continue;
       peer.calls += 1;
-      peer.dueMs = now + PAUSE_MS;
+      peer.dueMs = now + CALL_PAUSE_MS;
       return exchange({ nodeId, address: peer.address });
     }
   }
@@ -95,7 +99,7 @@ function isListedAt(node: NodeInfo | undefined, address: string): boolean {
 }
 
 /** How many peers each node remembers. Together, the peers of all nodes connect the cluster. */
-const MAX_PEERS = 8;
-const MAX_CALLS = 3;
+const MAX_REMEMBERED_PEERS = 8;
+const MAX_CALLS_PER_PEER = 3;
 const CHECK_EVERY_MS = 5_000;
-const PAUSE_MS = 60_000;
+const CALL_PAUSE_MS = 60_000;

@@ -12,14 +12,14 @@ export interface Echo {
 }
 
 export function encodeEcho({ isReply, nodeId }: Echo): Uint8Array {
-  return Buffer.concat([Buffer.of(ECHO, Number(isReply)), Buffer.from(nodeId)]);
+  return Buffer.concat([Buffer.of(ECHO_PACKET_TYPE, Number(isReply)), Buffer.from(nodeId)]);
 }
 
 /** Parses a decrypted datagram. Returns undefined if it is not an echo. */
 export function parseEcho(plaintext: Buffer): Echo | undefined {
-  if (plaintext[0] !== ECHO || plaintext.length <= 2) return undefined;
+  if (plaintext[0] !== ECHO_PACKET_TYPE || plaintext.length <= 2) return undefined;
   return { isReply: plaintext[1] !== 0, nodeId: plaintext.toString('utf8', 2) };
 }
 
 /** The first byte of an echo. A gossip datagram has its version there, which begins at 1. */
-const ECHO = 0;
+const ECHO_PACKET_TYPE = 0;

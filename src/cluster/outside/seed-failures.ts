@@ -9,10 +9,10 @@ import type { Seed } from '../seeds/seed-targets.ts';
  */
 export class SeedFailures {
   /** The latest failure at each address of a seed. */
-  readonly #bySeed: ReadonlyMap<Seed, Map<string, { readonly error: RpcError; readonly isFinal: boolean }>>;
+  readonly #failuresBySeed: ReadonlyMap<Seed, Map<string, { readonly error: RpcError; readonly isFinal: boolean }>>;
 
   constructor(seeds: readonly Seed[]) {
-    this.#bySeed = new Map(seeds.map((seed) => [seed, new Map()]));
+    this.#failuresBySeed = new Map(seeds.map((seed) => [seed, new Map()]));
   }
 
   /**
@@ -20,27 +20,29 @@ export class SeedFailures {
    * in a row, because a starting node listens for a moment before it can serve its member list.
    */
   record(seed: Seed, label: string, cause: RpcError): void {
-    const error = explain(cause);
-    const failures = this.#bySeed.get(seed) ?? new Map();
-    const isFinal = REFUSALS.has(error.code) && failures.get(label)?.error.code === error.code;
-    keepRecent(failures, { key: label, value: { error, isFinal }, limit: MAX_ADDRESSES });
+    const error = explainSeedError(cause);
+    const failures = this.#failuresBySeed.get(seed) ?? new Map();
+    const isFinal = REFUSAL_CODES.has(error.code) && failures.get(label)?.error.code === error.code;
+    keepRecent(failures, { key: label, value: { error, isFinal }, limit: MAX_ADDRESSES_PER_SEED });
   }
 
   clear(): void {
-    for (const failures of this.#bySeed.values()) failures.clear();
+    for (const failures of this.#failuresBySeed.values()) failures.clear();
   }
 
   /** The error code of the refusal if all seeds refuse this caller, and otherwise undefined. */
   get refusal(): ErrorCode | undefined {
-    const finals = [...this.#bySeed.values()].map((failures) => [...failures.values()].find(({ isFinal }) => isFinal));
-    return finals.includes(undefined) ? undefined : finals[0]?.error.code;
+    const finalFailures = [...this.#failuresBySeed.values()].map((failures) =>
+      [...failures.values()].find(({ isFinal }) => isFinal),
+    );
+    return finalFailures.includes(undefined) ? undefined : finalFailures[0]?.error.code;
   }
 
   /** Returns an error that lists each seed with the reason for its failure. */
   toError(): RpcError {
-    const reasons = [...this.#bySeed].flatMap(([{ text }, failures]) =>
+    const reasons = [...this.#failuresBySeed].flatMap(([{ text }, failures]) =>
       failures.size === 0
-        ? `${text}: ${SILENT}`
+        ? `${text}: ${NO_RESPONSE_MESSAGE}`
         : [...failures].map(([label, { error }]) =>
             error.message.startsWith(label) ? error.message : `${label}: ${error.message}`,
           ),
@@ -55,13 +57,13 @@ export class SeedFailures {
  * Replaces `UNIMPLEMENTED` and `INVALID_ARGUMENT` from a seed by `FAILED_PRECONDITION`. The error
  * is passed to the application's waiting call, where those codes would suggest a wrong call.
  */
-function explain(error: RpcError): RpcError {
-  if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', TOO_OLD);
+function explainSeedError(error: RpcError): RpcError {
+  if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', TOO_OLD_MESSAGE);
   return error.code === 'INVALID_ARGUMENT' ? new RpcError('FAILED_PRECONDITION', error.message) : error;
 }
 
 /** The error codes of a seed that retrying will not fix. */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION']);
-const TOO_OLD = 'it is not a node of a cluster, or too old for createPool: upgrade it, or use joinCluster';
-const SILENT = 'no response yet: check that it runs, and that no firewall blocks its TCP port';
-const MAX_ADDRESSES = 8;
+const REFUSAL_CODES: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION']);
+const TOO_OLD_MESSAGE = 'it is not a node of a cluster, or too old for createPool: upgrade it, or use joinCluster';
+const NO_RESPONSE_MESSAGE = 'no response yet: check that it runs, and that no firewall blocks its TCP port';
+const MAX_ADDRESSES_PER_SEED = 8;

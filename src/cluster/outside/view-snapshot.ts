@@ -10,9 +10,9 @@ import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 export class ViewSnapshot {
   readonly atMs: number;
   readonly #status: ViewStatus;
-  readonly #recentlyLeft: ReadonlySet<string>;
+  readonly #recentlyLeftIds: ReadonlySet<string>;
   readonly #nodes = new Map<string, NodeInfo>();
-  readonly #updates = new WeakMap<object, readonly Uint8Array[]>();
+  readonly #encodedUpdates = new WeakMap<object, readonly Uint8Array[]>();
 
   /**
    * Reuses the objects of unchanged nodes from `previous` to save memory, because each idle caller
@@ -21,10 +21,13 @@ export class ViewSnapshot {
   constructor(view: NodeView, previous?: ViewSnapshot) {
     this.atMs = view.atMs;
     this.#status = view.status;
-    this.#recentlyLeft = view.recentlyLeft ?? new Set();
+    this.#recentlyLeftIds = view.recentlyLeft ?? new Set();
     for (const node of view.nodes) {
-      const known = previous ? previous.#nodes.get(node.nodeId) : undefined;
-      this.#nodes.set(node.nodeId, known && known.loadAtMs === node.loadAtMs && isSameNode(known, node) ? known : node);
+      const previousNode = previous ? previous.#nodes.get(node.nodeId) : undefined;
+      this.#nodes.set(
+        node.nodeId,
+        previousNode && previousNode.loadAtMs === node.loadAtMs && isSameNode(previousNode, node) ? previousNode : node,
+      );
     }
   }
 
@@ -33,23 +36,23 @@ export class ViewSnapshot {
    * whole list if `sent` is undefined. There is always at least one message.
    */
   updateFrom(sent: ViewSnapshot | undefined): readonly Uint8Array[] {
-    const messages = this.#updates.get(sent ?? NOTHING) ?? split(this.#changesFrom(sent));
-    this.#updates.set(sent ?? NOTHING, messages);
+    const messages = this.#encodedUpdates.get(sent ?? NO_SNAPSHOT_KEY) ?? splitIntoMessages(this.#changesFrom(sent));
+    this.#encodedUpdates.set(sent ?? NO_SNAPSHOT_KEY, messages);
     return messages;
   }
 
   #changesFrom(sent: ViewSnapshot | undefined): ViewPart {
-    const known = sent ? sent.#nodes : new Map<string, NodeInfo>();
-    const changed = sent
-      ? [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId))
-      : this.#firstNodes();
+    const sentNodes = sent ? sent.#nodes : new Map<string, NodeInfo>();
+    const changedNodes = sent
+      ? [...this.#nodes.values()].filter((node) => node !== sentNodes.get(node.nodeId))
+      : this.#initialNodes();
     const hasNewLoad = ({ nodeId, loadAtMs }: NodeInfo): boolean =>
-      loadAtMs !== undefined && loadAtMs !== known.get(nodeId)?.loadAtMs && this.atMs - loadAtMs <= MAX_LOAD_AGE_MS;
+      loadAtMs !== undefined && loadAtMs !== sentNodes.get(nodeId)?.loadAtMs && this.atMs - loadAtMs <= MAX_LOAD_AGE_MS;
     return {
       status: sent && JSON.stringify(sent.#status) === JSON.stringify(this.#status) ? undefined : this.#status,
-      nodes: changed.filter((node) => !isSameNode(known.get(node.nodeId), node)).map(toViewed),
-      forgotten: [...known.keys()].filter((nodeId) => !this.#nodes.has(nodeId)),
-      loads: changed.filter(hasNewLoad).map(({ nodeId, load, serviceLoads }) => ({ nodeId, load, serviceLoads })),
+      nodes: changedNodes.filter((node) => !isSameNode(sentNodes.get(node.nodeId), node)).map(toViewedNode),
+      forgotten: [...sentNodes.keys()].filter((nodeId) => !this.#nodes.has(nodeId)),
+      loads: changedNodes.filter(hasNewLoad).map(({ nodeId, load, serviceLoads }) => ({ nodeId, load, serviceLoads })),
       hasMore: false,
     };
   }
@@ -59,12 +62,14 @@ export class ViewSnapshot {
    * that have just left are included, because a caller that got its list from another node before
    * may still have calls running on them.
    */
-  #firstNodes(): readonly NodeInfo[] {
-    const all = [...this.#nodes.values()];
-    const listed = all.filter(({ nodeId, state }) => state !== 'left' || this.#recentlyLeft.has(nodeId));
+  #initialNodes(): readonly NodeInfo[] {
+    const allNodes = [...this.#nodes.values()];
+    const listedNodes = allNodes.filter(({ nodeId, state }) => state !== 'left' || this.#recentlyLeftIds.has(nodeId));
     // Callers do not trust a list with a single node, because that node may have just restarted. So
     // add one departed node, if there is any.
-    return listed.length > 1 ? listed : [...listed, ...all.filter((node) => !listed.includes(node)).slice(-1)];
+    return listedNodes.length > 1
+      ? listedNodes
+      : [...listedNodes, ...allNodes.filter((node) => !listedNodes.includes(node)).slice(-1)];
   }
 }
 
@@ -76,21 +81,21 @@ interface NodeView {
   readonly atMs: number;
 }
 
-/** Encodes an update as messages of about {@link PART_LENGTH} characters. */
-function split(update: ViewPart): readonly Uint8Array[] {
+/** Encodes an update as messages of about {@link MAX_PART_LENGTH} characters. */
+function splitIntoMessages(update: ViewPart): readonly Uint8Array[] {
   const messages: Uint8Array[] = [];
-  let lists: Record<'nodes' | 'forgotten' | 'loads', unknown[]> = { nodes: [], forgotten: [], loads: [] };
-  let length = 0;
+  let partLists: Record<'nodes' | 'forgotten' | 'loads', unknown[]> = { nodes: [], forgotten: [], loads: [] };
+  let partLength = 0;
   for (const name of ['nodes', 'forgotten', 'loads'] as const)
     for (const item of update[name]) {
-      lists[name].push(item);
-      length += JSON.stringify(item).length;
-      if (length < PART_LENGTH) continue;
-      messages.push(Buffer.from(JSON.stringify({ ...lists, hasMore: true })));
-      lists = { nodes: [], forgotten: [], loads: [] };
-      length = 0;
+      partLists[name].push(item);
+      partLength += JSON.stringify(item).length;
+      if (partLength < MAX_PART_LENGTH) continue;
+      messages.push(Buffer.from(JSON.stringify({ ...partLists, hasMore: true })));
+      partLists = { nodes: [], forgotten: [], loads: [] };
+      partLength = 0;
     }
-  return [...messages, Buffer.from(JSON.stringify({ ...update, ...lists }))];
+  return [...messages, Buffer.from(JSON.stringify({ ...update, ...partLists }))];
 }
 
 function isSameNode(a: NodeInfo | undefined, b: NodeInfo): boolean {
@@ -105,7 +110,7 @@ function isSameNode(a: NodeInfo | undefined, b: NodeInfo): boolean {
   );
 }
 
-function toViewed({
+function toViewedNode({
   nodeId,
   epoch,
   incarnation,
@@ -118,8 +123,8 @@ function toViewed({
   return { nodeId, epoch, incarnation, state, address, tags: withServices(tags, services), hasCurrentTags };
 }
 
-const NOTHING = {};
-const PART_LENGTH = 65_536;
+const NO_SNAPSHOT_KEY = {};
+const MAX_PART_LENGTH = 65_536;
 /**
  * Older load reports are not sent, because a caller treats every load that it receives as current.
  */

@@ -44,10 +44,10 @@ export class ViewStream {
   async *views(): AsyncGenerator<ReceivedView, void> {
     let status: ViewStatus | undefined;
     let hasChanged = true;
-    for await (const part of this.#client.stream(poolViewMethod, this.#reports())) {
+    for await (const part of this.#client.stream(poolViewMethod, this.#demandReports())) {
       if (this.#isClosed) return;
       this.#silentSeconds = 0;
-      this.#merge(part);
+      this.#mergeViewPart(part);
       status = part.status ?? status;
       hasChanged ||= part.nodes.length + part.forgotten.length > 0;
       if (part.hasMore) continue;
@@ -79,15 +79,15 @@ export class ViewStream {
     void this.#client.close();
   }
 
-  #merge({ nodes, forgotten, loads }: ViewPart): void {
+  #mergeViewPart({ nodes, forgotten, loads }: ViewPart): void {
     for (const node of nodes) this.#nodes.set(node.nodeId, node);
     for (const nodeId of forgotten) this.#nodes.delete(nodeId);
     for (const load of loads) this.#loads.set(load.nodeId, load);
-    if (Math.max(this.#nodes.size, this.#loads.size) > MAX_NODES)
-      throw new RpcError('INTERNAL', `its view has more than ${MAX_NODES} nodes`);
+    if (Math.max(this.#nodes.size, this.#loads.size) > MAX_VIEW_NODES)
+      throw new RpcError('INTERNAL', `its view has more than ${MAX_VIEW_NODES} nodes`);
   }
 
-  async *#reports(): AsyncGenerator<readonly Demand[], void> {
+  async *#demandReports(): AsyncGenerator<readonly Demand[], void> {
     // Send an empty report at once, because an interceptor on the node may wait for the first
     // message before it lets the call through.
     yield [];
@@ -102,4 +102,4 @@ export class ViewStream {
 /**
  * Twice the largest allowed `maxMembers`, because the list also contains failed and departed nodes.
  */
-const MAX_NODES = 200_000;
+const MAX_VIEW_NODES = 200_000;

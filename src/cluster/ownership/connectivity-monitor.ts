@@ -16,10 +16,10 @@ export class ConnectivityMonitor {
   /** How many nodes respond, including the local node. */
   respondingCount = 1;
   readonly #swim: Swim;
-  readonly #pauseMs: number;
-  readonly #silenceMs: number;
+  readonly #pauseThresholdMs: number;
+  readonly #silenceThresholdMs: number;
   #updatedAt: number;
-  #refutations: number;
+  #refutationCount: number;
   /** Since when each node has been watched by heartbeats. */
   #watchedSince = new Map<string, number>();
   #lastJoinedId: string | undefined;
@@ -28,11 +28,11 @@ export class ConnectivityMonitor {
 
   constructor(swim: Swim, settings: SwimSettings, now: number) {
     this.#swim = swim;
-    this.#pauseMs = (3 / 8) * baseSuspicionMs(settings);
-    this.#silenceMs = Math.max(2 * this.#pauseMs, 2.5 * settings.heartbeatIntervalMs);
-    this.intervalMs = this.#pauseMs / 4;
+    this.#pauseThresholdMs = (3 / 8) * baseSuspicionMs(settings);
+    this.#silenceThresholdMs = Math.max(2 * this.#pauseThresholdMs, 2.5 * settings.heartbeatIntervalMs);
+    this.intervalMs = this.#pauseThresholdMs / 4;
     this.#updatedAt = now;
-    this.#refutations = swim.refutations;
+    this.#refutationCount = swim.refutations;
   }
 
   /**
@@ -40,7 +40,7 @@ export class ConnectivityMonitor {
    * run for every call.
    */
   wasAbsent(now: number): boolean {
-    return now - this.#updatedAt > this.#pauseMs || this.#swim.refutations !== this.#refutations;
+    return now - this.#updatedAt > this.#pauseThresholdMs || this.#swim.refutations !== this.#refutationCount;
   }
 
   recordJoin(nodeId: string, now: number): void {
@@ -54,10 +54,10 @@ export class ConnectivityMonitor {
    * returns the length of the pause (0 for a suspicion alone). Otherwise returns undefined.
    */
   update(now: number): number | undefined {
-    const pausedMs = now - this.#updatedAt > this.#pauseMs ? now - this.#updatedAt : 0;
-    const wasAbsent = this.wasAbsent(now);
+    const pausedMs = now - this.#updatedAt > this.#pauseThresholdMs ? now - this.#updatedAt : 0;
+    const wasPausedOrSuspected = this.wasAbsent(now);
     this.#updatedAt = now;
-    this.#refutations = this.#swim.refutations;
+    this.#refutationCount = this.#swim.refutations;
     // A paused process could not receive heartbeats, so the silence of other nodes during the pause
     // means nothing. Start measuring it anew.
     if (pausedMs > 0 && this.quorum === 'majority') this.#watchedSince.clear();
@@ -65,27 +65,30 @@ export class ConnectivityMonitor {
     for (const nodeId of this.#nextJoinAt.keys())
       if (this.#swim.node(nodeId) === undefined) this.#nextJoinAt.delete(nodeId);
     this.quorum = this.#findQuorumState(now);
-    return wasAbsent ? pausedMs : undefined;
+    return wasPausedOrSuspected ? pausedMs : undefined;
   }
 
   #findQuorumState(now: number): QuorumState {
     const swim = this.#swim;
-    const missed = this.#countLost(swim.partition.missedIds(now).map((nodeId) => swim.node(nodeId) ?? { nodeId }));
+    const missedCount = this.#countLostNodes(
+      swim.partition.missedIds(now).map((nodeId) => swim.node(nodeId) ?? { nodeId }),
+    );
     // Heartbeats come from only a few watched nodes, but their silence shows a partition within
     // seconds. Suspicions take longer, but cover all nodes. So both are counted.
-    const silent = [...this.#watchedSince].flatMap(([nodeId, since]) => {
+    const silentNodes = [...this.#watchedSince].flatMap(([nodeId, since]) => {
       const node = swim.node(nodeId);
-      return node && now - Math.max(since, node.lastContactMs ?? since) > this.#silenceMs ? [node] : [];
+      return node && now - Math.max(since, node.lastContactMs ?? since) > this.#silenceThresholdMs ? [node] : [];
     });
     const { alive, suspect } = swim.stats();
-    const unsuspected = silent.filter(({ state }) => state === 'alive');
-    const suspected = suspect === 0 ? [] : swim.nodes().filter(({ state }) => state === 'suspect');
-    const undecided = this.#countLost([...suspected, ...unsuspected]);
-    this.lostCount = undecided + missed;
-    this.respondingCount = alive - unsuspected.length;
-    if (missed > 1 && !swim.partition.hasQuorum(now)) return 'minority';
-    if (hasLostHalf(this.#countLost(silent), this.#watchedSince.size + 1 - silent.length)) return 'uncertain';
-    return undecided > 0 && hasLostHalf(this.lostCount, this.respondingCount) ? 'uncertain' : 'majority';
+    const unsuspectedNodes = silentNodes.filter(({ state }) => state === 'alive');
+    const suspectedNodes = suspect === 0 ? [] : swim.nodes().filter(({ state }) => state === 'suspect');
+    const undecidedCount = this.#countLostNodes([...suspectedNodes, ...unsuspectedNodes]);
+    this.lostCount = undecidedCount + missedCount;
+    this.respondingCount = alive - unsuspectedNodes.length;
+    if (missedCount > 1 && !swim.partition.hasQuorum(now)) return 'minority';
+    if (hasLostHalf(this.#countLostNodes(silentNodes), this.#watchedSince.size + 1 - silentNodes.length))
+      return 'uncertain';
+    return undecidedCount > 0 && hasLostHalf(this.lostCount, this.respondingCount) ? 'uncertain' : 'majority';
   }
 
   /**
@@ -94,7 +97,7 @@ export class ConnectivityMonitor {
    * dead processes of one node in a crash loop would add up to half of the cluster. Each join
    * excludes at most one node in this way.
    */
-  #countLost(nodes: readonly { readonly nodeId: string; readonly lastContactMs?: number | undefined }[]): number {
+  #countLostNodes(nodes: readonly { readonly nodeId: string; readonly lastContactMs?: number | undefined }[]): number {
     return nodes.filter(
       ({ nodeId, lastContactMs = Number.NEGATIVE_INFINITY }) =>
         (this.#nextJoinAt.get(nodeId) ?? lastContactMs) <= lastContactMs,

@@ -10,7 +10,7 @@ import type { KeySubscription } from '../pool/pool-host.ts';
 export class KeyListeners {
   /** Maps each listener to the last key assignment that it was called with. */
   readonly #lastAssignments = new Map<KeySubscription, KeyAssignment | undefined>();
-  #scope: KeySubscription | undefined;
+  #scopeSubscription: KeySubscription | undefined;
 
   get size(): number {
     return this.#lastAssignments.size;
@@ -21,12 +21,12 @@ export class KeyListeners {
    * after it unsubscribes, because a change of the filters would move keys.
    */
   get scope(): KeySubscription | undefined {
-    return this.#scope;
+    return this.#scopeSubscription;
   }
 
   add(subscription: KeySubscription): void {
     this.#lastAssignments.set(subscription, undefined);
-    if (this.#scope?.filter === undefined) this.#scope = subscription;
+    if (this.#scopeSubscription?.filter === undefined) this.#scopeSubscription = subscription;
   }
 
   delete(subscription: KeySubscription): void {
@@ -35,15 +35,15 @@ export class KeyListeners {
 
   /** @throws RpcError `INVALID_ARGUMENT` if the listeners and `added` have different filters. */
   expectOneFilter(service: string, added?: KeySubscription): void {
-    const filters = new Set(
-      [this.#scope, ...this.#lastAssignments.keys(), added].flatMap(
+    const distinctFilters = new Set(
+      [this.#scopeSubscription, ...this.#lastAssignments.keys(), added].flatMap(
         (subscription) => subscription?.filter?.description ?? [],
       ),
     );
-    if (filters.size > 1)
+    if (distinctFilters.size > 1)
       throw new RpcError(
         'INVALID_ARGUMENT',
-        `${service} has ownerOf, so its listeners of onOwnersChange need the same filter, got ${[...filters].join(' and ')}`,
+        `${service} has ownerOf, so its listeners of onOwnersChange need the same filter, got ${[...distinctFilters].join(' and ')}`,
       );
   }
 
@@ -53,16 +53,16 @@ export class KeyListeners {
    */
   async notify(assignment: KeyAssignment, isStale: boolean, onOwnedKey: (hash: number) => void): Promise<void> {
     const ownerOf = (key: string): Claimant | undefined => {
-      const hash = hashText(key);
-      if (assignment.owns(hash)) onOwnedKey(hash);
-      return assignment.ownerOf(hash);
+      const keyHash = hashText(key);
+      if (assignment.owns(keyHash)) onOwnedKey(keyHash);
+      return assignment.ownerOf(keyHash);
     };
-    const runs: Promise<void>[] = [];
+    const listenerRuns: Promise<void>[] = [];
     for (const subscription of [...this.#lastAssignments.keys()]) {
       if (!this.#lastAssignments.has(subscription) || this.#lastAssignments.get(subscription) === assignment) continue;
       this.#lastAssignments.set(subscription, assignment);
-      runs.push(subscription.tell(ownerOf, isStale));
+      listenerRuns.push(subscription.tell(ownerOf, isStale));
     }
-    await Promise.all(runs);
+    await Promise.all(listenerRuns);
   }
 }

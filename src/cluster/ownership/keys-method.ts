@@ -12,7 +12,7 @@ export interface KeysRequest {
  * The limits allow a status that lists 10,000 workers, and a key for each running call of a full
  * server.
  */
-const LIMITS: JsonLimits = { maxBytes: 4_194_304, maxKeys: 40_000, maxWidth: 256 };
+const KEYS_JSON_LIMITS: JsonLimits = { maxBytes: 4_194_304, maxKeys: 40_000, maxWidth: 256 };
 
 /**
  * Exchanges the ownership statuses of two workers. The response has no status if the two workers
@@ -24,13 +24,13 @@ export const keysMethod: MethodDescriptor<KeysRequest, OwnershipStatus | undefin
   request: jsonCodec(
     (request) => request,
     (json) => ({ service: jsonText(json, 'service'), standing: parseOwnershipStatus(jsonProperty(json, 'standing')) }),
-    LIMITS,
+    KEYS_JSON_LIMITS,
   ),
   response: jsonCodec(
     (standing) => ({ standing }),
     (json) =>
       jsonProperty(json, 'standing') === undefined ? undefined : parseOwnershipStatus(jsonProperty(json, 'standing')),
-    LIMITS,
+    KEYS_JSON_LIMITS,
   ),
   fingerprint: '',
   idempotent: true,

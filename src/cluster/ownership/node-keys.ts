@@ -36,34 +36,34 @@ interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {
  * machine the current membership, and routes calls, status messages and listeners to it.
  */
 export class NodeKeys implements LocalKeys {
-  readonly #parts: NodeKeysParts;
-  readonly #services = new Map<string, ServiceKeys>();
-  readonly #listeners = new Map<string, KeyListeners>();
+  readonly #dependencies: NodeKeysParts;
+  readonly #keysByService = new Map<string, ServiceKeys>();
+  readonly #listenersByService = new Map<string, KeyListeners>();
   #workerFilter: TagFilter = parseTagFilter('role=worker');
   #connectivity: ConnectivityMonitor | undefined;
-  #timer: ScheduledTask | undefined;
-  #isOutdated = false;
-  #released: Promise<unknown> | undefined;
+  #tickTimer: ScheduledTask | undefined;
+  #isViewOutdated = false;
+  #keysReleased: Promise<unknown> | undefined;
   #isStopped = false;
 
   constructor(parts: NodeKeysParts) {
-    this.#parts = parts;
+    this.#dependencies = parts;
   }
 
   has(service: string): boolean {
-    return this.#services.has(service);
+    return this.#keysByService.has(service);
   }
 
   subscribe(service: string, subscription: KeySubscription): () => void {
     const listeners = this.#listenersOf(service);
     if (this.has(service)) listeners.expectOneFilter(service, subscription);
     listeners.add(subscription);
-    this.#services.get(service)?.engine.handleNewListener();
+    this.#keysByService.get(service)?.engine.handleNewListener();
     this.recordChange();
     return () => {
       listeners.delete(subscription);
-      if (listeners.size === 0 && !this.has(service) && this.#listeners.get(service) === listeners)
-        this.#listeners.delete(service);
+      if (listeners.size === 0 && !this.has(service) && this.#listenersByService.get(service) === listeners)
+        this.#listenersByService.delete(service);
     };
   }
 
@@ -80,17 +80,17 @@ export class NodeKeys implements LocalKeys {
    * @throws RpcError `INVALID_ARGUMENT` if the service's listeners have different filters
    */
   followServer(): void {
-    for (const service of this.#parts.server.keyedServices)
-      if (!this.has(service) && !this.#isStopped) this.#start(service);
+    for (const service of this.#dependencies.server.keyedServices)
+      if (!this.has(service) && !this.#isStopped) this.#startService(service);
   }
 
   dispatch(service: string, keyed: KeyedCall): unknown {
-    const keys = this.#services.get(service);
-    return keys ? keys.dispatch(keyed) : keyed.refuse('it has left its cluster');
+    const serviceKeys = this.#keysByService.get(service);
+    return serviceKeys ? serviceKeys.dispatch(keyed) : keyed.refuse('it has left its cluster');
   }
 
   respond({ service, standing: status }: KeysRequest): OwnershipStatus | undefined {
-    return this.#services.get(service)?.respond(status);
+    return this.#keysByService.get(service)?.respond(status);
   }
 
   /**
@@ -98,9 +98,9 @@ export class NodeKeys implements LocalKeys {
    * that an update never happens in the middle of a handler or listener.
    */
   recordChange(): void {
-    if (this.#isOutdated || this.#services.size === 0) return;
-    this.#isOutdated = true;
-    this.#parts.server.runtime.clock.afterInput(() => this.#catchUp());
+    if (this.#isViewOutdated || this.#keysByService.size === 0) return;
+    this.#isViewOutdated = true;
+    this.#dependencies.server.runtime.clock.afterInput(() => this.#refreshIfOutdated());
   }
 
   /**
@@ -108,52 +108,54 @@ export class NodeKeys implements LocalKeys {
    * workers. Returns undefined if there are no such services. Idempotent.
    */
   release(graceMs: number): Promise<unknown> | undefined {
-    if (this.#services.size === 0 || this.#isStopped || this.#released !== undefined) return this.#released;
-    this.#released = Promise.all([...this.#services.values()].map((keys) => keys.release(graceMs)));
+    if (this.#keysByService.size === 0 || this.#isStopped || this.#keysReleased !== undefined)
+      return this.#keysReleased;
+    this.#keysReleased = Promise.all([...this.#keysByService.values()].map((keys) => keys.release(graceMs)));
     this.recordChange();
-    for (const service of this.#services.keys()) this.#parts.server.health.hold(service, 'giving up its keys');
-    return this.#released;
+    for (const service of this.#keysByService.keys())
+      this.#dependencies.server.health.hold(service, 'giving up its keys');
+    return this.#keysReleased;
   }
 
   /** Stops the handoff because the node has left, with or without a {@link release} before. */
   stop(): void {
     this.#isStopped = true;
-    this.#timer?.cancel();
+    this.#tickTimer?.cancel();
     this.recordChange();
-    for (const keys of this.#services.values()) keys.stop();
+    for (const serviceKeys of this.#keysByService.values()) serviceKeys.stop();
   }
 
   #listenersOf(service: string): KeyListeners {
-    const listeners = this.#listeners.get(service) ?? new KeyListeners();
-    this.#listeners.set(service, listeners);
+    const listeners = this.#listenersByService.get(service) ?? new KeyListeners();
+    this.#listenersByService.set(service, listeners);
     return listeners;
   }
 
-  #start(service: string): void {
-    const { server, settings, link } = this.#parts;
+  #startService(service: string): void {
+    const { server, settings, link } = this.#dependencies;
     const connectivity = this.#connectivity ?? this.#startMonitoring();
     const listeners = this.#listenersOf(service);
-    const keys = new ServiceKeys(this.#viewOf(service), {
+    const serviceKeys = new ServiceKeys(this.#viewOf(service), {
       service,
       listeners,
       clock: server.runtime.clock,
       log: new ThrottledLog(server.runtime),
-      gossipMs: GOSSIP_ROUNDS * settings.swim.gossipIntervalMs,
+      gossipMs: DISCOVERY_ROUNDS * settings.swim.gossipIntervalMs,
       send: async (to, status) => link.callKeepingConnection(to, keysMethod, { service, standing: status }),
       syncView: (peer) => link.sync(peer, 'hasMore'),
-      catchUp: () => this.#catchUp(),
+      catchUp: () => this.#refreshIfOutdated(),
       // Also check the quorum directly. The server turns read-only only after `partitionGraceMs`,
       // but the handoff stops holding calls sooner than that.
       isReadOnly: () => settings.readOnlyWithoutQuorum && (server.isReadOnly || connectivity.quorum !== 'majority'),
     });
-    this.#services.set(service, keys);
-    server.serviceMeters.keyWaits.set(service, () => keys.waitingStats);
+    this.#keysByService.set(service, serviceKeys);
+    server.serviceMeters.keyWaits.set(service, () => serviceKeys.waitingStats);
     this.recordChange();
     listeners.expectOneFilter(service);
   }
 
   #startMonitoring(): ConnectivityMonitor {
-    const { server, settings, swim, hub } = this.#parts;
+    const { server, settings, swim, hub } = this.#dependencies;
     const { clock } = server.runtime;
     const connectivity = new ConnectivityMonitor(swim, settings.swim, clock.now());
     this.#connectivity = connectivity;
@@ -165,53 +167,54 @@ export class NodeKeys implements LocalKeys {
       { coalesceMs: 0 },
     );
     const tick = (): void => {
-      this.#timer = clock.schedule(connectivity.intervalMs, tick, { unref: true });
-      this.#update(connectivity, clock.now());
+      this.#tickTimer = clock.schedule(connectivity.intervalMs, tick, { unref: true });
+      this.#updateViews(connectivity, clock.now());
     };
     tick();
     return connectivity;
   }
 
-  #catchUp(): number {
-    const now = this.#parts.server.runtime.clock.now();
-    if (this.#connectivity && (this.#isOutdated || this.#connectivity.wasAbsent(now)))
-      this.#update(this.#connectivity, now);
+  #refreshIfOutdated(): number {
+    const now = this.#dependencies.server.runtime.clock.now();
+    if (this.#connectivity && (this.#isViewOutdated || this.#connectivity.wasAbsent(now)))
+      this.#updateViews(this.#connectivity, now);
     return now;
   }
 
-  #update(connectivity: ConnectivityMonitor, now: number): void {
+  #updateViews(connectivity: ConnectivityMonitor, now: number): void {
     const { quorum, lostCount } = connectivity;
     const pausedMs = connectivity.update(now);
-    const isSame = connectivity.quorum === quorum && connectivity.lostCount === lostCount;
-    if (!this.#isOutdated && pausedMs === undefined && isSame) return;
-    this.#isOutdated = false;
-    for (const [service, { engine }] of this.#services) {
+    const isSameConnectivity = connectivity.quorum === quorum && connectivity.lostCount === lostCount;
+    if (!this.#isViewOutdated && pausedMs === undefined && isSameConnectivity) return;
+    this.#isViewOutdated = false;
+    for (const [service, { engine }] of this.#keysByService) {
       if (pausedMs !== undefined) engine.handleAbsence(pausedMs);
       engine.handleView(this.#viewOf(service), now);
       // Once this node is out of its cluster, other workers take over its keys, so any state that
       // it still has is stale.
       if (this.#isStopped) engine.handleDeadline(true, now);
     }
-    for (const keys of this.#services.values()) keys.poll();
+    for (const serviceKeys of this.#keysByService.values()) serviceKeys.poll();
   }
 
   #viewOf(service: string): HandoffView {
-    const [self, ...others] = this.#parts.swim.nodes() as readonly [NodeInfo, ...NodeInfo[]];
-    const { workerFilter = this.#workerFilter, filter } = this.#listeners.get(service)?.scope ?? {};
+    const [localNode, ...others] = this.#dependencies.swim.nodes() as readonly [NodeInfo, ...NodeInfo[]];
+    const { workerFilter = this.#workerFilter, filter } = this.#listenersByService.get(service)?.scope ?? {};
     // Errors of a filter are ignored here, because the listener's `WorkerRegistry` logs them.
-    const matches = (tags: Tags): boolean =>
+    const matchesFilters = (tags: Tags): boolean =>
       [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
     // A node that does not announce its services counts as a worker only if the local node does not
     // announce any either. This matches how callers choose workers.
-    const isAnnounced = self.services !== undefined;
+    const announcesServices = localNode.services !== undefined;
     const gossipStateOf = ({ state, tags, services }: NodeInfo): GossipState => {
       if (state === 'failed' || state === 'left') return state;
-      if (!(services?.includes(service) ?? !isAnnounced) || !matches(tags)) return 'unrelated';
+      if (!(services?.includes(service) ?? !announcesServices) || !matchesFilters(tags)) return 'unrelated';
       return isServing(tags, service) ? 'ready' : 'unready';
     };
     return {
-      self: { ...self, idHash: hashText(self.nodeId) },
-      isReady: gossipStateOf(self) === 'ready' && this.#parts.isMember() && this.#released === undefined,
+      self: { ...localNode, idHash: hashText(localNode.nodeId) },
+      isReady:
+        gossipStateOf(localNode) === 'ready' && this.#dependencies.isMember() && this.#keysReleased === undefined,
       nodes: new Map(
         others.map((node) => [
           node.nodeId,
@@ -227,10 +230,10 @@ export class NodeKeys implements LocalKeys {
       quorum: this.#isStopped ? 'majority' : (this.#connectivity?.quorum ?? 'majority'),
       lostCount: this.#connectivity?.lostCount ?? 0,
       respondingCount: this.#connectivity?.respondingCount ?? 1,
-      matches,
+      matches: matchesFilters,
     };
   }
 }
 
 /** How many rounds of gossip two workers that start together need to learn of each other. */
-const GOSSIP_ROUNDS = 3;
+const DISCOVERY_ROUNDS = 3;

@@ -1,7 +1,7 @@
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { LinkedList } from '../../base/util/lists.ts';
 import { isPromiseLike } from '../../rpc/server/handler-call.ts';
-import { KEY_MOVED, type KeyedCall } from '../../rpc/server/keyed-call.ts';
+import { KEY_MOVED_ERROR, type KeyedCall } from '../../rpc/server/keyed-call.ts';
 import { MAX_WAIT_MS } from '../handoff/effects.ts';
 import type { KeyAssignment } from '../handoff/key-assignment.ts';
 
@@ -17,28 +17,28 @@ interface RunningCallsParts {
  * its handler ends. A stream does not, and is ended when its key moves.
  */
 export class RunningCalls {
-  readonly #parts: RunningCallsParts;
-  readonly #unary = new LinkedList<KeyedCall>();
-  readonly #streams = new Set<KeyedCall>();
+  readonly #dependencies: RunningCallsParts;
+  readonly #unaryCalls = new LinkedList<KeyedCall>();
+  readonly #streamCalls = new Set<KeyedCall>();
   /**
    * The unary calls that delay the move of their key, each with the timer that limits the delay.
    */
   readonly #delayingCalls = new Map<KeyedCall, ScheduledTask>();
 
   constructor(parts: RunningCallsParts) {
-    this.#parts = parts;
+    this.#dependencies = parts;
   }
 
   /** The hashes of the keys that cannot move now, because a unary handler is running for them. */
   get busy(): readonly number[] {
-    return this.#unary.toArray().map(({ hash }) => hash);
+    return this.#unaryCalls.toArray().map(({ hash }) => hash);
   }
 
   /** Starts the call's handler, and returns its result. */
   run(keyed: KeyedCall): unknown {
     if (keyed.call.method.kind !== 'unary') {
-      this.#streams.add(keyed);
-      keyed.own.whenEnded(() => this.#streams.delete(keyed));
+      this.#streamCalls.add(keyed);
+      keyed.own.whenOver(() => this.#streamCalls.delete(keyed));
       return keyed.handle();
     }
     const result = keyed.handle();
@@ -46,9 +46,9 @@ export class RunningCalls {
     // Convert the result to a real promise first. A thenable such as a database query builder would
     // run its query again for each call of `then`.
     const response = Promise.resolve(result);
-    const end = (): void => this.#end(keyed);
-    this.#unary.push(keyed);
-    response.then(end, end);
+    const endCall = (): void => this.#endCall(keyed);
+    this.#unaryCalls.push(keyed);
+    response.then(endCall, endCall);
     return response;
   }
 
@@ -57,49 +57,51 @@ export class RunningCalls {
    * limit for each unary call that keeps its key from moving.
    */
   applyAssignment(assignment: KeyAssignment): void {
-    for (const keyed of this.#streams) if (!assignment.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);
-    for (const keyed of this.#unary.toArray()) {
-      if (assignment.owns(keyed.hash)) this.#cancelLimit(keyed);
-      else if (!assignment.holds(keyed.hash)) this.#abort(keyed);
-      else if (!this.#delayingCalls.has(keyed)) this.#limitWait(keyed);
+    for (const keyedCall of this.#streamCalls)
+      if (!assignment.holds(keyedCall.hash)) keyedCall.call.failNow(KEY_MOVED_ERROR);
+    for (const keyedCall of this.#unaryCalls.toArray()) {
+      if (assignment.owns(keyedCall.hash)) this.#cancelWaitLimit(keyedCall);
+      else if (!assignment.holds(keyedCall.hash)) this.#abortCall(keyedCall);
+      else if (!this.#delayingCalls.has(keyedCall)) this.#limitWait(keyedCall);
     }
   }
 
   /** Ends the unary calls, so that their keys can move. */
   abortAll(): void {
-    for (const keyed of this.#unary.toArray()) this.#abort(keyed);
+    for (const keyedCall of this.#unaryCalls.toArray()) this.#abortCall(keyedCall);
   }
 
   #limitWait(keyed: KeyedCall): void {
-    const { clock, warn } = this.#parts;
+    const { clock, warn } = this.#dependencies;
     const { call } = keyed;
     const scheduleAfter = (ms: number, task: () => void): void =>
       void this.#delayingCalls.set(keyed, clock.schedule(ms, task, { unref: true }));
     const abortUnlessCallerWaits = (): void => {
-      if (!call.isEnded && Number.isFinite(call.deadlineAt)) return scheduleAfter(SLOW_MS, abortUnlessCallerWaits);
+      if (!call.isEnded && Number.isFinite(call.deadlineAt))
+        return scheduleAfter(SLOW_HANDLER_MS, abortUnlessCallerWaits);
       warn('cutHandler', call.method.name);
-      this.#abort(keyed);
+      this.#abortCall(keyed);
     };
-    scheduleAfter(SLOW_MS, () => {
+    scheduleAfter(SLOW_HANDLER_MS, () => {
       warn('slowHandler', call.method.name);
-      scheduleAfter(MAX_WAIT_MS - SLOW_MS, abortUnlessCallerWaits);
+      scheduleAfter(MAX_WAIT_MS - SLOW_HANDLER_MS, abortUnlessCallerWaits);
     });
   }
 
-  #abort(keyed: KeyedCall): void {
-    keyed.call.failNow(KEY_MOVED);
-    this.#end(keyed);
+  #abortCall(keyed: KeyedCall): void {
+    keyed.call.failNow(KEY_MOVED_ERROR);
+    this.#endCall(keyed);
   }
 
-  #end(keyed: KeyedCall): void {
+  #endCall(keyed: KeyedCall): void {
     keyed.list?.remove(keyed);
-    if (this.#delayingCalls.size > 0 && this.#cancelLimit(keyed)) this.#parts.onKeyFree();
+    if (this.#delayingCalls.size > 0 && this.#cancelWaitLimit(keyed)) this.#dependencies.onKeyFree();
   }
 
-  #cancelLimit(keyed: KeyedCall): boolean {
+  #cancelWaitLimit(keyed: KeyedCall): boolean {
     this.#delayingCalls.get(keyed)?.cancel();
     return this.#delayingCalls.delete(keyed);
   }
 }
 
-const SLOW_MS = 5_000;
+const SLOW_HANDLER_MS = 5_000;

@@ -36,36 +36,39 @@ interface ServiceKeysParts {
  */
 export class ServiceKeys {
   readonly engine: Handoff;
-  readonly #parts: ServiceKeysParts;
-  readonly #running: RunningCalls;
+  readonly #dependencies: ServiceKeysParts;
+  readonly #runningCalls: RunningCalls;
   /**
    * The calls that wait for their key, in the order of arrival. Each has its arrival time, and a
    * function that runs or refuses it.
    */
-  readonly #held = new Map<KeyedCall, { readonly since: number; resume(mayRun: boolean): void }>();
-  #timer: ScheduledTask | undefined;
-  #staleAt = Number.NEGATIVE_INFINITY;
+  readonly #heldCalls = new Map<KeyedCall, { readonly since: number; resume(mayRun: boolean): void }>();
+  #pollTimer: ScheduledTask | undefined;
+  #lastStaleAt = Number.NEGATIVE_INFINITY;
   /** Set once the node leaves. */
-  #leaving: { readonly idle: Deferred<void>; readonly endsAt: number } | undefined;
+  #leaveState: { readonly idle: Deferred<void>; readonly endsAt: number } | undefined;
   #isStopped = false;
 
   constructor(view: HandoffView, parts: ServiceKeysParts) {
-    this.#parts = parts;
-    this.#running = new RunningCalls({
+    this.#dependencies = parts;
+    this.#runningCalls = new RunningCalls({
       clock: parts.clock,
       // Poll a little later, so that the key's streams can still send what the handler has
       // published before the key moves and they are ended.
-      onKeyFree: () => this.#pollIn(0),
+      onKeyFree: () => this.#schedulePoll(0),
       warn: (about, method) => this.#warn(about, { method }),
     });
-    this.engine = new Handoff(view, { gossipMs: parts.gossipMs, running: () => this.#running.busy });
+    this.engine = new Handoff(view, { gossipMs: parts.gossipMs, running: () => this.#runningCalls.busy });
     this.engine.handleNewListener();
   }
 
   /** How many calls wait for their keys, and how long the oldest call has waited. */
   get waitingStats(): WaitingStats {
-    const [oldest] = this.#held.values();
-    return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
+    const [oldestHeldCall] = this.#heldCalls.values();
+    return {
+      waiting: this.#heldCalls.size,
+      longestWaitMs: oldestHeldCall ? Math.round(this.#dependencies.clock.now() - oldestHeldCall.since) : 0,
+    };
   }
 
   /**
@@ -73,26 +76,27 @@ export class ServiceKeys {
    * @throws RpcError if the call is refused
    */
   dispatch(keyed: KeyedCall): unknown {
-    const now = this.#parts.catchUp();
+    const now = this.#dependencies.catchUp();
     const verdict = this.engine.check(keyed.hash);
     // Shortly after another worker has taken over keys, a call may arrive that a partition has
     // delayed, and whose retry has long since run elsewhere. Its cancellation may be right behind
     // it, so read the pending input before starting the handler.
-    const mayBeLate = now - this.#staleAt < MAX_WAIT_MS;
-    if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
-    const outcome = new Deferred<unknown>();
-    const begin = async (mayRun: boolean): Promise<unknown> => this.#begin(keyed, mayRun, this.#parts.clock.now());
-    this.#held.set(keyed, {
+    const mayBeLate = now - this.#lastStaleAt < MAX_WAIT_MS;
+    if (verdict !== 'hold' && !mayBeLate) return this.#beginCall(keyed, verdict === 'run', now);
+    const callOutcome = new Deferred<unknown>();
+    const beginCall = async (mayRun: boolean): Promise<unknown> =>
+      this.#beginCall(keyed, mayRun, this.#dependencies.clock.now());
+    this.#heldCalls.set(keyed, {
       since: now,
-      resume: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))),
+      resume: AsyncResource.bind((mayRun: boolean) => callOutcome.resolve(beginCall(mayRun))),
     });
-    keyed.own.whenAborted((error) => this.#held.delete(keyed) && outcome.reject(error));
-    if (verdict !== 'hold') this.#parts.clock.afterInput(() => this.#resume(keyed));
-    return outcome.promise;
+    keyed.own.whenAborted((error) => this.#heldCalls.delete(keyed) && callOutcome.reject(error));
+    if (verdict !== 'hold') this.#dependencies.clock.afterInput(() => this.#resumeHeldCall(keyed));
+    return callOutcome.promise;
   }
 
   respond(status: OwnershipStatus): OwnershipStatus | undefined {
-    const now = this.#parts.catchUp();
+    const now = this.#dependencies.catchUp();
     this.engine.handleRequest(status, now);
     const response = this.engine.respondTo(status, now);
     this.poll();
@@ -105,69 +109,69 @@ export class ServiceKeys {
    * save their state.
    */
   async release(graceMs: number): Promise<void> {
-    const { clock } = this.#parts;
-    const idle = new Deferred<void>();
-    this.#leaving = { idle, endsAt: clock.now() + graceMs };
-    this.#pollIn(0);
-    if ((await waitFor(idle.promise, { clock, ms: graceMs })) === 'done') return;
+    const { clock } = this.#dependencies;
+    const becameIdle = new Deferred<void>();
+    this.#leaveState = { idle: becameIdle, endsAt: clock.now() + graceMs };
+    this.#schedulePoll(0);
+    if ((await waitFor(becameIdle.promise, { clock, ms: graceMs })) === 'done') return;
     if (graceMs > 0) this.#warn('lateRelease', { graceMs });
-    this.#running.abortAll();
-    this.engine.handleDeadline(false, this.#parts.catchUp());
+    this.#runningCalls.abortAll();
+    this.engine.handleDeadline(false, this.#dependencies.catchUp());
     this.poll();
-    await waitFor(idle.promise, { clock, ms: Math.min(graceMs, FINAL_SAVE_TIMEOUT_MS) });
+    await waitFor(becameIdle.promise, { clock, ms: Math.min(graceMs, FINAL_SAVE_TIMEOUT_MS) });
   }
 
   /** Stops sending status messages and setting timers. */
   stop(): void {
     this.#isStopped = true;
-    this.#timer?.cancel();
+    this.#pollTimer?.cancel();
   }
 
   poll(): void {
-    const now = this.#parts.catchUp();
+    const now = this.#dependencies.catchUp();
     const effects = this.engine.poll(now);
-    this.#pollIn(this.engine.dueAt - now);
+    this.#schedulePoll(this.engine.dueAt - now);
     for (const effect of effects) this.#carryOut(effect);
-    for (const keyed of this.#held.keys()) this.#resume(keyed);
-    if (this.engine.phase === 'idle') this.#leaving?.idle.resolve();
+    for (const heldCall of this.#heldCalls.keys()) this.#resumeHeldCall(heldCall);
+    if (this.engine.phase === 'idle') this.#leaveState?.idle.resolve();
   }
 
-  #pollIn(ms: number): void {
-    this.#timer?.cancel();
+  #schedulePoll(ms: number): void {
+    this.#pollTimer?.cancel();
     if (Number.isFinite(ms) && !this.#isStopped)
-      this.#timer = this.#parts.clock.schedule(Math.ceil(ms), () => this.poll(), { unref: true });
+      this.#pollTimer = this.#dependencies.clock.schedule(Math.ceil(ms), () => this.poll(), { unref: true });
   }
 
-  #resume(keyed: KeyedCall): void {
+  #resumeHeldCall(keyed: KeyedCall): void {
     // The handler of the previous held call may have blocked the process for so long that peers
     // have taken over its keys.
-    this.#parts.catchUp();
+    this.#dependencies.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    const resume = this.#held.get(keyed)?.resume;
-    if (verdict !== 'hold' && this.#held.delete(keyed)) resume?.(verdict === 'run');
+    const resumeCall = this.#heldCalls.get(keyed)?.resume;
+    if (verdict !== 'hold' && this.#heldCalls.delete(keyed)) resumeCall?.(verdict === 'run');
   }
 
-  #begin(keyed: KeyedCall, mayRun: boolean, now: number): unknown {
+  #beginCall(keyed: KeyedCall, mayRun: boolean, now: number): unknown {
     const { name, safe = false } = keyed.call.method;
     if (!mayRun) return keyed.refuse(this.engine.phase === 'idle' ? HAS_NO_KEYS : HAS_OTHER_KEYS);
-    if (!safe && this.#parts.isReadOnly())
+    if (!safe && this.#dependencies.isReadOnly())
       return keyed.refuseWith(
         refusedBecause(
           'readOnly',
-          `This server is read-only and ${name} is not marked safe: ${NO_QUORUM}`,
+          `This server is read-only and ${name} is not marked safe: ${NO_QUORUM_REASON}`,
           READ_ONLY_PAUSE_MS,
         ),
       );
     this.engine.recordServed(keyed.hash, safe, now);
-    return this.#running.run(keyed);
+    return this.#runningCalls.run(keyed);
   }
 
   #carryOut(effect: HandoffEffect): void {
     switch (effect.kind) {
       case 'sendStatus':
-        return this.#isStopped ? undefined : void this.#send(effect.to, effect.status);
+        return this.#isStopped ? undefined : void this.#sendStatus(effect.to, effect.status);
       case 'syncView':
-        return this.#parts.syncView(effect.peer);
+        return this.#dependencies.syncView(effect.peer);
       case 'release':
         return void this.#runListeners(effect.assignment, effect.isStale);
       case 'warn':
@@ -177,47 +181,47 @@ export class ServiceKeys {
     }
   }
 
-  async #send(to: NodeInstance, status: OwnershipStatus): Promise<void> {
-    const response = await this.#parts.send(to, status).then(
+  async #sendStatus(to: NodeInstance, status: OwnershipStatus): Promise<void> {
+    const response = await this.#dependencies.send(to, status).then(
       (theirs) => (theirs?.nodeId === to.nodeId ? theirs : ('notSharing' as const)),
       (error: unknown) =>
         RpcError.from(error).code === 'UNIMPLEMENTED' ? ('notSharing' as const) : ('failed' as const),
     );
-    this.engine.handleResponse(to, response, this.#parts.catchUp());
+    this.engine.handleResponse(to, response, this.#dependencies.catchUp());
     this.poll();
   }
 
   async #runListeners(assignment: KeyAssignment, isStale: boolean): Promise<void> {
-    const { clock, listeners } = this.#parts;
+    const { clock, listeners } = this.#dependencies;
     if (isStale) {
-      this.#staleAt = clock.now();
+      this.#lastStaleAt = clock.now();
       // Refuse the held calls. They may have been delayed in a socket while their retries ran on
       // another worker. A caller that still waits for its call sends it again.
-      for (const [keyed, { resume }] of this.#held) if (this.#held.delete(keyed)) resume(false);
+      for (const [heldCall, { resume }] of this.#heldCalls) if (this.#heldCalls.delete(heldCall)) resume(false);
     }
-    this.#running.applyAssignment(assignment);
+    this.#runningCalls.applyAssignment(assignment);
     // A listener may start a background job for a key that it finds to be local. Like a call, that
     // counts as serving the key, and must be reported to a peer that may still hold it.
     const listenersDone = listeners.notify(assignment, isStale, (hash) =>
       this.engine.recordServed(hash, true, clock.now()),
     );
-    const background = {
+    const backgroundClock = {
       schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }),
     };
     const endsWithin = async (ms: number): Promise<boolean> =>
-      (await waitFor(listenersDone, { clock: background, ms })) === 'done';
+      (await waitFor(listenersDone, { clock: backgroundClock, ms })) === 'done';
     if (
       !(await endsWithin(LISTENER_TIMEOUT_MS)) &&
-      !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now())))
+      !(this.#leaveState && (await endsWithin(this.#leaveState.endsAt - clock.now())))
     )
       this.#warn('slowListener', {});
     this.engine.handleReleased();
     this.poll();
   }
 
-  #warn(about: keyof typeof WARNINGS, fields: LogFields): void {
-    const { log, service } = this.#parts;
-    log.record('warn', WARNINGS[about], {
+  #warn(about: keyof typeof HANDOFF_WARNINGS, fields: LogFields): void {
+    const { log, service } = this.#dependencies;
+    log.note('warn', HANDOFF_WARNINGS[about], {
       key: `${service} ${Object.values(fields)}`,
       fields: () => ({ service, ...fields }),
     });
@@ -227,12 +231,12 @@ export class ServiceKeys {
 const LISTENER_TIMEOUT_MS = 10_000;
 const FINAL_SAVE_TIMEOUT_MS = 1_000;
 const READ_ONLY_PAUSE_MS = 1_000;
-const NO_QUORUM = 'it reaches no majority of its cluster (readOnlyWithoutQuorum)';
+const NO_QUORUM_REASON = 'it reaches no majority of its cluster (readOnlyWithoutQuorum)';
 const HAS_NO_KEYS =
   'it is not ready, or its tags do not match its own workerFilter and the filter of its onOwnersChange';
 const HAS_OTHER_KEYS = "call it through a node or pool, with the same filter as the workers' onOwnersChange";
 
-const WARNINGS = {
+const HANDOFF_WARNINGS = {
   silentPeer: 'keys wait for a worker that does not respond: check that the workers can reach each other',
   unreachablePeer:
     'stopped waiting for a worker that does not respond, so a key may have two owners: check that the workers can reach each other',

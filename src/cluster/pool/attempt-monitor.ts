@@ -46,7 +46,7 @@ export class AttemptMonitor implements DeadlineEntry {
   readonly #attempt: MonitoredAttempt;
   readonly #route: MethodRoute;
   readonly #nodeId: string;
-  readonly #times: CallTimes;
+  readonly #callTimes: CallTimes;
   readonly #isResumed: boolean;
   /**
    * When the stream's reader began to wait for the next item. Undefined if the reader is not
@@ -77,10 +77,10 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#attempt = attempt;
     this.#route = attempt.owner.route;
     this.#nodeId = attempt.worker.nodeId;
-    this.#times = this.#route.times;
+    this.#callTimes = this.#route.times;
     this.#isResumed = attempt.owner.policy.isResumed && this.#route.method.kind !== 'unary';
     this.#route.stats.begin(this.#nodeId, attempt.startedAt);
-    this.#schedule(attempt.startedAt);
+    this.#scheduleDeadline(attempt.startedAt);
   }
 
   /** Records that the response, or the first item of a stream, has arrived. */
@@ -89,14 +89,14 @@ export class AttemptMonitor implements DeadlineEntry {
     const { context, stats, method } = this.#route;
     context.connections.recordContact(worker, now);
     context.runtime.deadlines.remove(this);
-    const ms = this.#workerMs(now);
-    const isCurrent = context.registry.isCurrent(worker);
-    if (isCurrent) stats.recordAccepted(this.#nodeId);
+    const workerTimeMs = this.#timeAtWorkerMs(now);
+    const isCurrentWorker = context.registry.isCurrent(worker);
+    if (isCurrentWorker) stats.recordAccepted(this.#nodeId);
     if (method.kind !== 'unary') stats.streamed(this.#nodeId, startedAt, now);
     if (this.#isResumed) return;
-    this.#times.recordResponse(ms);
-    if (!isCurrent) return;
-    this.#times.recordWorkerResponse(this.#nodeId, ms, window.inUse);
+    this.#callTimes.recordResponse(workerTimeMs);
+    if (!isCurrentWorker) return;
+    this.#callTimes.recordWorkerResponse(this.#nodeId, workerTimeMs, window.inUse);
     stats.recordSlow(this.#nodeId, this.#overdueAtMs > 0 || this.#isWithinAllowance);
   }
 
@@ -124,7 +124,7 @@ export class AttemptMonitor implements DeadlineEntry {
   overtaken(now: number): void {
     if (this.#isResumed) return;
     this.#isOvertaken = true;
-    this.#times.recordResponse(now - this.#attempt.startedAt);
+    this.#callTimes.recordResponse(now - this.#attempt.startedAt);
   }
 
   /** Stops the periodic checks, because the call is no longer running at the worker. */
@@ -137,7 +137,7 @@ export class AttemptMonitor implements DeadlineEntry {
    * `abandoned` and `failed`, and then frees its slot.
    */
   succeeded(now: number): void {
-    if (this.#waitingSince !== undefined) this.#times.recordStream(this.#totalWaitMs(now));
+    if (this.#waitingSince !== undefined) this.#callTimes.recordStream(this.#totalWaitMs(now));
     this.#recordErrorRate(false);
     this.#recordHealthy(now);
     if (this.#overdueAtMs > 0 && this.#isRelayed) this.#route.stats.restoreTrust(this.#nodeId, now);
@@ -160,7 +160,7 @@ export class AttemptMonitor implements DeadlineEntry {
     const { kind, error } = failure;
     const { stats, context } = this.#route;
     if (error.code === 'DEADLINE_EXCEEDED') stats.timedOut(now);
-    if (provesMethod(failure)) stats.recordAccepted(this.#nodeId);
+    if (provesMethodExists(failure)) stats.recordAccepted(this.#nodeId);
     if (kind !== 'full' && kind !== 'shutdown') this.#recordErrorRate(true);
     // If the worker has left or restarted since the attempt began, the failure must not count
     // against the new process.
@@ -211,7 +211,7 @@ export class AttemptMonitor implements DeadlineEntry {
 
   #recordUnhealthy(now: number, isLate: boolean): void {
     const { startedAt } = this.#attempt;
-    const lateAfterMs = isLate ? Math.min(now - startedAt, this.#times.overdueMs) : undefined;
+    const lateAfterMs = isLate ? Math.min(now - startedAt, this.#callTimes.overdueMs) : undefined;
     this.#route.stats.failed(this.#nodeId, { startedAt, lateAfterMs, peers: this.#route.peers }, now);
   }
 
@@ -237,19 +237,20 @@ export class AttemptMonitor implements DeadlineEntry {
     const { retries, hedges } = this.#route.budgets;
     // A worker that has left gracefully still finishes its calls, so no second attempt is needed.
     // If the worker dies first, the broken connection fails the attempt.
-    if (registry.hasDeparted(attempt.worker)) return this.#schedule(now);
-    const isGone = !registry.isCurrent(attempt.worker);
+    if (registry.hasDeparted(attempt.worker)) return this.#scheduleDeadline(now);
+    const isWorkerGone = !registry.isCurrent(attempt.worker);
     const ageMs = now - attempt.startedAt;
     // A worker that lacked the method would have refused the call by now, so this worker has it.
-    if (!isGone && attempt.call !== undefined && ageMs >= MAX_CHECK_INTERVAL_MS) stats.recordAccepted(this.#nodeId);
-    if (!isGone && !this.#isResumed && this.#countsAsFailure(now)) this.#recordUnhealthy(now, true);
+    if (!isWorkerGone && attempt.call !== undefined && ageMs >= MAX_CHECK_INTERVAL_MS)
+      stats.recordAccepted(this.#nodeId);
+    if (!isWorkerGone && !this.#isResumed && this.#countsAsFailure(now)) this.#recordUnhealthy(now, true);
     // Also check whether the worker is half-open, because a short ejection can begin and end
     // between two checks.
     const isStuck = this.#overdueAtMs > 0 && stats.isOutlier(this.#nodeId, now);
-    if (isGone) attempt.replace();
+    if (isWorkerGone) attempt.replace();
     else if (!this.#mayBeQuiet && (isStuck || stats.isEjected(this.#nodeId, now))) attempt.hedge(retries);
-    else if (hedges !== undefined && ageMs >= this.#times.lateMs) attempt.hedge(hedges);
-    this.#schedule(now);
+    else if (hedges !== undefined && ageMs >= this.#callTimes.lateMs) attempt.hedge(hedges);
+    this.#scheduleDeadline(now);
   }
 
   get #isRelayed(): boolean {
@@ -257,8 +258,9 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * Whether the call is a stream that may be silent without being hedged, because its caller has
-   * set neither `hedging` nor `itemTimeoutMs`.
+   * Whether the call is a stream whose caller accepts a long wait for items. Such a stream is not
+   * hedged when it stays silent. A caller shows that it expects prompt items by setting `hedging`
+   * or `itemTimeoutMs`.
    */
   get #mayBeQuiet(): boolean {
     const { method, budgets } = this.#route;
@@ -272,14 +274,14 @@ export class AttemptMonitor implements DeadlineEntry {
    * age doubles.
    */
   #countsAsFailure(now: number): boolean {
-    const ms = this.#workerMs(now);
-    if (ms < this.#times.overdueMs || ms < 2 * this.#overdueAtMs) return false;
-    if (ms < this.#times.hangingMs(this.#isRelayed ? undefined : this.#nodeId)) {
+    const workerTimeMs = this.#timeAtWorkerMs(now);
+    if (workerTimeMs < this.#callTimes.overdueMs || workerTimeMs < 2 * this.#overdueAtMs) return false;
+    if (workerTimeMs < this.#callTimes.hangingMs(this.#isRelayed ? undefined : this.#nodeId)) {
       if (this.#overdueAtMs > 0) return false;
-      this.#isWithinAllowance ||= this.#times.tryUseAllowance(this.#nodeId);
+      this.#isWithinAllowance ||= this.#callTimes.tryUseAllowance(this.#nodeId);
       if (this.#isWithinAllowance) return false;
     }
-    this.#overdueAtMs = ms;
+    this.#overdueAtMs = workerTimeMs;
     return true;
   }
 
@@ -287,19 +289,19 @@ export class AttemptMonitor implements DeadlineEntry {
    * Schedules the next check: when the call becomes late, then when it becomes overdue, and after
    * that at growing intervals of up to {@link MAX_CHECK_INTERVAL_MS}.
    */
-  #schedule(now: number): void {
+  #scheduleDeadline(now: number): void {
     const { context, stats } = this.#route;
-    const { overdueMs } = this.#times;
-    const ms = now - this.#attempt.startedAt;
+    const { overdueMs } = this.#callTimes;
+    const elapsedMs = now - this.#attempt.startedAt;
     let waitMs =
-      ms < overdueMs
-        ? Math.min(overdueMs - ms, MAX_CHECK_INTERVAL_MS)
-        : Math.min(Math.max(overdueMs, ms / 4), MAX_CHECK_INTERVAL_MS);
+      elapsedMs < overdueMs
+        ? Math.min(overdueMs - elapsedMs, MAX_CHECK_INTERVAL_MS)
+        : Math.min(Math.max(overdueMs, elapsedMs / 4), MAX_CHECK_INTERVAL_MS);
     // Being late only matters if hedging is on or the worker is ejected or being probed. Otherwise,
     // skip the check at that threshold.
     if (this.#route.budgets.hedges !== undefined || stats.isEjected(this.#nodeId, now)) {
-      const { lateMs } = this.#times;
-      if (ms < lateMs) waitMs = Math.min(waitMs, lateMs - ms);
+      const { lateMs } = this.#callTimes;
+      if (elapsedMs < lateMs) waitMs = Math.min(waitMs, lateMs - elapsedMs);
     }
     this.deadlineAt = now + Math.max(waitMs, 1);
     context.runtime.deadlines.add(this);
@@ -309,7 +311,7 @@ export class AttemptMonitor implements DeadlineEntry {
    * Returns how long the attempt has been waiting for the worker. For a call with a stream of
    * requests, this excludes time in which the worker may have been waiting for the next request.
    */
-  #workerMs(now: number): number {
+  #timeAtWorkerMs(now: number): number {
     const sender = this.#attempt.call?.sender;
     if (
       sender === undefined ||
@@ -325,8 +327,8 @@ export class AttemptMonitor implements DeadlineEntry {
    * get healthy workers ejected that way.
    */
   #isCallersFault({ code }: RpcError, now: number): boolean {
-    const { lateMs } = this.#times;
-    const isEarly = this.#workerMs(now) < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
+    const { lateMs } = this.#callTimes;
+    const isEarly = this.#timeAtWorkerMs(now) < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
     if (code === 'DEADLINE_EXCEEDED' && (isEarly || this.#isCutShort(now))) return true;
     const key = this.#affinityKey;
     return key !== undefined && this.#route.stats.blameKey(this.#nodeId, key, now);
@@ -339,7 +341,7 @@ export class AttemptMonitor implements DeadlineEntry {
    */
   #isCutShort(now: number): boolean {
     if (now < this.#attempt.owner.deadlineAt - 1) return false;
-    return this.#isResumed || (this.#waitingSince !== undefined && this.#totalWaitMs(now) < this.#times.streamMs);
+    return this.#isResumed || (this.#waitingSince !== undefined && this.#totalWaitMs(now) < this.#callTimes.streamMs);
   }
 
   #totalWaitMs(now: number): number {
@@ -368,7 +370,7 @@ function hasItemTimeout({ itemTimeoutMs = 0 }: CallOptions): boolean {
  * Whether a failure proves that the worker has the method. Even a refusal by a full worker does,
  * because a worker looks up the method before it checks its capacity.
  */
-function provesMethod({ kind, error: { code, notTaken, retryAfterMs } }: Failure): boolean {
+function provesMethodExists({ kind, error: { code, notTaken, retryAfterMs } }: Failure): boolean {
   if (notTaken) return kind === 'callError' || (kind === 'full' && retryAfterMs !== undefined);
   return kind !== 'lost' && kind !== 'shutdown' && code !== 'CANCELLED' && code !== 'DEADLINE_EXCEEDED';
 }

@@ -114,7 +114,7 @@ export class Attempt implements CallHandle {
   succeed(now: number = this.#now()): void {
     this.#isEnded = true;
     this.monitor.succeeded(now);
-    this.#release(undefined, now);
+    this.#releaseWorker(undefined, now);
   }
 
   /**
@@ -128,7 +128,7 @@ export class Attempt implements CallHandle {
     // The error code alone does not show that the caller ended the call, because an abort reason or
     // an error thrown by the request stream can have any code.
     const isAborted = error.code !== 'DEADLINE_EXCEEDED' && this.owner.signal?.aborted === true;
-    const kind = classifyFailure(error, {
+    const failureKind = classifyFailure(error, {
       isConnected: connections.isOpen(worker),
       isConnectionLost: call?.isConnectionLost === true,
       isEndedByCaller: isAborted || call?.sender?.hasFailed === true,
@@ -136,13 +136,13 @@ export class Attempt implements CallHandle {
       isRelayed: this.owner.policy.rules.isRelayed,
       isTooNew: call?.isTooNew === true,
     });
-    const hasCrashed = kind === 'lost' || this.#hasLeftFailedOwner || error.metadata[CRASHED_KEY] !== undefined;
-    const failure = { kind, error, nodeId: worker.nodeId, hasCrashed };
+    const hasCrashed = failureKind === 'lost' || this.#hasLeftFailedOwner || error.metadata[CRASHED_KEY] !== undefined;
+    const failure = { kind: failureKind, error, nodeId: worker.nodeId, hasCrashed };
     this.#isEnded = true;
     // Update the worker's health before freeing the slot. Freeing it may start a waiting call
     // immediately, and that call must see the update.
     this.monitor.failed(failure, now);
-    this.#release(error, now, kind === 'full');
+    this.#releaseWorker(error, now, failureKind === 'full');
     return failure;
   }
 
@@ -154,7 +154,7 @@ export class Attempt implements CallHandle {
     const now = this.#now();
     this.#isEnded = true;
     this.monitor.abandoned(now);
-    this.#release(undefined, now);
+    this.#releaseWorker(undefined, now);
     return true;
   }
 
@@ -189,10 +189,10 @@ export class Attempt implements CallHandle {
    * Idempotent.
    */
   release(error: RpcError | undefined): void {
-    this.#release(error, this.#now());
+    this.#releaseWorker(error, this.#now());
   }
 
-  #release(error: RpcError | undefined, now: number, isFull = false): void {
+  #releaseWorker(error: RpcError | undefined, now: number, isFull = false): void {
     if (this.#isReleased) return;
     this.#isReleased = true;
     const { route, options } = this.owner;

@@ -73,7 +73,7 @@ export interface BroadcastPool {
 export function createBroadcast<TClient>(source: ClientSource<TClient>, pool: BroadcastPool): Broadcast<TClient> {
   const channel = {
     unary: (method: AnyMethod, request: unknown, options: CallOptions = {}) =>
-      callEach(pool, { method, request, options }),
+      callEachWorker(pool, { method, request, options }),
     stream: (method: AnyMethod, request: unknown, options: CallOptions = {}) =>
       streamFromEach(pool, { method, request, options }),
   } as Channel;
@@ -86,7 +86,7 @@ interface BroadcastCall {
   readonly options: CallOptions;
 }
 
-async function callEach(pool: BroadcastPool, call: BroadcastCall): Promise<WorkerOutcome<unknown>[]> {
+async function callEachWorker(pool: BroadcastPool, call: BroadcastCall): Promise<WorkerOutcome<unknown>[]> {
   const { method, request } = call;
   expectBroadcastable(call);
   return pool.withWorkers(method, call.options, (workers, options) =>
@@ -107,16 +107,16 @@ async function callEach(pool: BroadcastPool, call: BroadcastCall): Promise<Worke
 
 function streamFromEach(pool: BroadcastPool, call: BroadcastCall): AsyncIterableIterator<WorkerOutcome<unknown>> {
   const { method, request } = call;
-  const open = async ({ signal }: LazySignal): Promise<AsyncIterableIterator<WorkerOutcome<unknown>>> => {
+  const openStreams = async ({ signal }: LazySignal): Promise<AsyncIterableIterator<WorkerOutcome<unknown>>> => {
     expectBroadcastable(call);
     return pool.withWorkers(method, { ...call.options, signal }, (workers, options) => {
-      const merged = new MergedStreams(method, signal);
+      const mergedStreams = new MergedStreams(method, signal);
       for (const worker of workers)
-        merged.add(worker, pool.channel.stream(method, request, { ...options, nodeId: worker.nodeId }));
-      return merged.outcomes();
+        mergedStreams.add(worker, pool.channel.stream(method, request, { ...options, nodeId: worker.nodeId }));
+      return mergedStreams.outcomes();
     });
   };
-  return new DeferredStream(method, open, call.options.signal);
+  return new DeferredStream(method, openStreams, call.options.signal);
 }
 
 /**
@@ -145,9 +145,12 @@ function expectBroadcastable({ method, request, options }: BroadcastCall): void 
 class MergedStreams {
   readonly #method: AnyMethod;
   readonly #signal: AbortSignal;
-  readonly #open = new Set<AsyncIterator<unknown>>();
-  readonly #arrived = new Queue<{ readonly items: AsyncIterator<unknown>; readonly outcome: WorkerOutcome<unknown> }>();
-  #change = new Deferred<void>();
+  readonly #openStreams = new Set<AsyncIterator<unknown>>();
+  readonly #arrivedOutcomes = new Queue<{
+    readonly items: AsyncIterator<unknown>;
+    readonly outcome: WorkerOutcome<unknown>;
+  }>();
+  #nextChange = new Deferred<void>();
 
   /** The caller must make sure that the added streams end when `signal` aborts. */
   constructor(method: AnyMethod, signal: AbortSignal) {
@@ -157,38 +160,41 @@ class MergedStreams {
 
   /** Adds a worker's stream and reads its first item, which starts the call. */
   add(worker: Worker, items: AsyncIterator<unknown>): void {
-    this.#open.add(items);
-    void this.#read(worker, items);
+    this.#openStreams.add(items);
+    void this.#readNextItem(worker, items);
   }
 
   async *outcomes(): AsyncGenerator<WorkerOutcome<unknown>, undefined, undefined> {
     try {
-      while (this.#open.size > 0 || this.#arrived.length > 0) {
+      while (this.#openStreams.size > 0 || this.#arrivedOutcomes.length > 0) {
         if (this.#signal.aborted) throw abortError(this.#method.name, this.#signal);
-        const { items, outcome } = this.#arrived.shift() ?? {};
+        const { items, outcome } = this.#arrivedOutcomes.shift() ?? {};
         if (items === undefined || outcome === undefined) {
-          this.#change = new Deferred();
-          await this.#change.promise;
+          this.#nextChange = new Deferred();
+          await this.#nextChange.promise;
           continue;
         }
         yield outcome;
-        if (outcome.ok) void this.#read(outcome.worker, items);
+        if (outcome.ok) void this.#readNextItem(outcome.worker, items);
       }
       return undefined;
     } finally {
-      for (const items of this.#open) settleQuietly(() => items.return?.());
+      for (const openStream of this.#openStreams) settleQuietly(() => openStream.return?.());
     }
   }
 
-  async #read(worker: Worker, items: AsyncIterator<unknown>): Promise<void> {
+  async #readNextItem(worker: Worker, items: AsyncIterator<unknown>): Promise<void> {
     try {
       const { done, value } = await items.next();
-      if (done) this.#open.delete(items);
-      else this.#arrived.push({ items, outcome: { worker, ok: true, value } });
+      if (done) this.#openStreams.delete(items);
+      else this.#arrivedOutcomes.push({ items, outcome: { worker, ok: true, value } });
     } catch (thrown) {
-      this.#open.delete(items);
-      this.#arrived.push({ items, outcome: { worker, ok: false, error: propagatedError(thrown, this.#method.name) } });
+      this.#openStreams.delete(items);
+      this.#arrivedOutcomes.push({
+        items,
+        outcome: { worker, ok: false, error: propagatedError(thrown, this.#method.name) },
+      });
     }
-    this.#change.resolve();
+    this.#nextChange.resolve();
   }
 }

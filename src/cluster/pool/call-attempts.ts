@@ -71,12 +71,12 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * Set if the call has a stream of requests that can be read only once. Such a call can move to
    * another worker only until a worker has accepted it.
    */
-  readonly #requests: ReplayableRequests | undefined;
-  readonly #search: WorkerSearch;
+  readonly #replayableRequests: ReplayableRequests | undefined;
+  readonly #workerSearch: WorkerSearch;
   /**
    * The state for waiting in a queue. It is created on first use, because most calls never wait.
    */
-  #lazyWait: WorkerWait | undefined;
+  #lazyWorkerWait: WorkerWait | undefined;
   #failures: readonly FailedAttempt[] = NO_FAILURES;
   /** Whether a handler may have received any attempt of the call. */
   #wasAccepted = false;
@@ -104,10 +104,12 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.#isIdempotent = isIdempotentCall(method, options);
     this.#streamsRequests = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
     if (this.#streamsRequests && !isReplayable(request))
-      this.#requests = new ReplayableRequests(request as Iterable<unknown>);
+      this.#replayableRequests = new ReplayableRequests(request as Iterable<unknown>);
     this.race =
-      (this.#isIdempotent || call.secondRequest) && this.#requests === undefined ? new HedgeRace(this) : undefined;
-    this.#search = new WorkerSearch(this);
+      (this.#isIdempotent || call.secondRequest) && this.#replayableRequests === undefined
+        ? new HedgeRace(this)
+        : undefined;
+    this.#workerSearch = new WorkerSearch(this);
     call.policy?.beginCall();
     this.route.budgets.retries.recordCall(now);
     this.route.budgets.hedges?.recordCall(now);
@@ -122,20 +124,22 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   async run<TResult>(outcomeHandler: OutcomeHandler<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;
     try {
-      for (let reason: keyof AttemptCounts = 'first', now = this.startedAt; ; now = this.#now()) {
-        const worker = this.#search.findNow(now);
-        const attempt: Attempt = worker ? this.#attemptAt(worker, reason, now) : await this.#waitForWorker(reason);
+      for (let attemptReason: keyof AttemptCounts = 'first', now = this.startedAt; ; now = this.#now()) {
+        const worker = this.#workerSearch.findNow(now);
+        const attempt: Attempt = worker
+          ? this.#attemptAt(worker, attemptReason, now)
+          : await this.#waitForWorker(attemptReason);
         try {
           outcome = this.race ? await this.race.run(attempt) : this.succeeded(attempt, await this.send(attempt));
         } catch (thrown) {
           outcome = this.failed(attempt, thrown);
         }
         if (outcome.kind === 'success') break;
-        await this.#pauseAfter(outcome);
-        reason = outcome.error.notTaken ? 'failover' : 'retry';
+        await this.#pauseBeforeRetry(outcome);
+        attemptReason = outcome.error.notTaken ? 'failover' : 'retry';
       }
     } catch (error) {
-      this.#requests?.close();
+      this.#replayableRequests?.close();
       this.recordEarlyEnd();
       return outcomeHandler.failed(this.#withAttempts(this.policy.explainUnread(RpcError.from(error))));
     }
@@ -148,7 +152,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    */
   recordStreamFailure(attempt: Attempt, error: RpcError): RpcError {
     this.recordEarlyEnd();
-    this.#record(attempt, attempt.fail(error));
+    this.#recordFailure(attempt, attempt.fail(error));
     return this.#withAttempts(this.policy.explain(error));
   }
 
@@ -157,7 +161,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * learn whether the call had waited too long. Idempotent.
    */
   recordEarlyEnd(): void {
-    this.#lazyWait?.recordEnd();
+    this.#lazyWorkerWait?.recordEnd();
   }
 
   /**
@@ -165,7 +169,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * exception would leave the attempt's slot occupied.
    */
   send(attempt: Attempt): Promise<T> {
-    const request = this.#requests?.forAttempt() ?? this.#request;
+    const request = this.#replayableRequests?.forAttempt() ?? this.#request;
     if (this.#streamsRequests) return this.#connect(attempt.worker).then(() => this.#sender.send(attempt, request));
     try {
       return this.#sender.send(attempt, request);
@@ -175,19 +179,19 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   succeeded(attempt: Attempt, response: T): Success<T> {
-    const at = this.#now();
-    attempt.monitor.responded(at);
-    this.#requests?.commit();
+    const succeededAt = this.#now();
+    attempt.monitor.responded(succeededAt);
+    this.#replayableRequests?.commit();
     if (this.policy.isTooNew && this.route.context.registry.isCurrent(attempt.worker))
       this.route.stats.newerWorkers.add(attempt.worker.nodeId);
     this.policy.served();
-    return { kind: 'success', attempt, response, at };
+    return { kind: 'success', attempt, response, at: succeededAt };
   }
 
   failed(attempt: Attempt, thrown: unknown): Failure {
     const failure = attempt.fail(attempt.normalizeConnectError(RpcError.from(thrown)));
-    this.#record(attempt, failure);
-    if (!attempt.cancelled) this.#search.recordFailure(failure, this.#now());
+    this.#recordFailure(attempt, failure);
+    if (!attempt.cancelled) this.#workerSearch.recordFailure(failure, this.#now());
     return failure;
   }
 
@@ -197,8 +201,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     // call with an address has no other worker to go to.
     if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0)
       return undefined;
-    const other = this.#search.findNow(now, worker);
-    return other && budget.tryRetry(now) ? this.#attemptAt(other, 'hedge', now) : undefined;
+    const otherWorker = this.#workerSearch.findNow(now, worker);
+    return otherWorker && budget.tryRetry(now) ? this.#attemptAt(otherWorker, 'hedge', now) : undefined;
   }
 
   async replacementOf({ worker }: Attempt, signal: AbortSignal): Promise<Attempt | undefined> {
@@ -208,7 +212,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
       () => false,
     );
     if (this.#hasSecondRequest && (!(await this.#hasSecondRequest) || signal.aborted)) return undefined;
-    return this.#wait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
+    return this.#workerWait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
   }
 
   /**
@@ -235,16 +239,16 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.#sender.discard?.(response);
   }
 
-  get #wait(): WorkerWait {
-    this.#lazyWait ??= new WorkerWait(this, this.#search);
-    return this.#lazyWait;
+  get #workerWait(): WorkerWait {
+    this.#lazyWorkerWait ??= new WorkerWait(this, this.#workerSearch);
+    return this.#lazyWorkerWait;
   }
 
   #waitForWorker(reason: keyof AttemptCounts): Promise<Attempt> {
     if (this.waitPolicy?.() === 'nothing')
       throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
     this.#onWait?.();
-    return this.#wait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasAccepted);
+    return this.#workerWait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasAccepted);
   }
 
   #attemptAt(worker: Worker, reason: keyof AttemptCounts, now: number): Attempt {
@@ -256,11 +260,11 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return new Attempt(this, worker, now);
   }
 
-  #record({ worker, startedAt, cancelled }: Attempt, failure: Failure): void {
+  #recordFailure({ worker, startedAt, cancelled }: Attempt, failure: Failure): void {
     const { error } = failure;
     const now = this.#now();
-    const failed = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
-    this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), failed];
+    const attemptSummary = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
+    this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), attemptSummary];
     this.#wasAccepted ||= !error.notTaken;
     this.#hasLostWorker = failure.kind === 'lost' || failure.kind === 'shutdown';
     if (!cancelled) this.policy.failed(failure, now);
@@ -270,27 +274,28 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * Waits until the next attempt is due after a failure.
    * @throws RpcError the call's final error, if the call is not retried.
    */
-  async #pauseAfter(failure: Failure): Promise<void> {
+  async #pauseBeforeRetry(failure: Failure): Promise<void> {
     const { error } = failure;
     const { context, method } = this.route;
     const { signal } = this;
-    const mayRunAgain = this.#isIdempotent && this.#requests === undefined;
-    if (this.#streamsRequests && (!(error.notTaken || mayRunAgain) || this.#requests?.rewind() === false)) throw error;
+    const mayRunAgain = this.#isIdempotent && this.#replayableRequests === undefined;
+    if (this.#streamsRequests && (!(error.notTaken || mayRunAgain) || this.#replayableRequests?.rewind() === false))
+      throw error;
     if (signal?.aborted) throw abortError(method.name, signal);
     const now = this.#now();
-    this.#wait.recordFailure(failure);
-    const ms = this.policy.delayMs(failure, {
+    this.#workerWait.recordFailure(failure);
+    const retryDelayMs = this.policy.delayMs(failure, {
       now,
       isIdempotent: this.#isIdempotent,
       maxAttempts: this.maxAttempts,
-      alternatives: this.#search.alternatives(failure, now),
-      isStuck: () => this.#wait.remainingMs(now) <= 0,
+      alternatives: this.#workerSearch.alternatives(failure, now),
+      isStuck: () => this.#workerWait.remainingMs(now) <= 0,
       budget: this.route.budgets.retries,
       random: context.runtime.random,
     });
-    if (now + ms >= this.deadlineAt) throw error;
-    if (ms === 0) return;
-    await context.waiting.pause(ms, signal);
+    if (now + retryDelayMs >= this.deadlineAt) throw error;
+    if (retryDelayMs === 0) return;
+    await context.waiting.pause(retryDelayMs, signal);
     if (signal?.aborted) throw abortError(method.name, signal);
     if (this.#now() >= this.deadlineAt) throw error;
   }
@@ -303,13 +308,13 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   async #connect(worker: Worker): Promise<void> {
     const { context, method } = this.route;
     const { clock } = context.runtime;
-    const check = async (): Promise<void> => {
+    const expectMethodExists = async (): Promise<void> => {
       if (await context.connections.client(worker).lacksMethod(method.name)) throw unknownMethod(method);
     };
     try {
       // If the signal or the deadline ends this wait, no error is needed here: the call that
       // follows fails immediately for the same reason.
-      await waitFor(check(), { clock, signal: this.signal, ms: this.deadlineAt - clock.now() });
+      await waitFor(expectMethodExists(), { clock, signal: this.signal, ms: this.deadlineAt - clock.now() });
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });

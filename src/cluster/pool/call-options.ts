@@ -37,9 +37,9 @@ export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Addr
  */
 export function keyedAddress(method: AnyMethod, request: unknown, options: CallOptions): Address {
   const key = keyOf(method, request);
-  const asked = addressOf(options);
-  if (asked?.kind === 'node') throw keyedMethodError(method, 'nodeId');
-  if ((asked?.key ?? options.affinity ?? key) !== key) throw keyedMethodError(method, 'other affinity');
+  const requestedAddress = addressOf(options);
+  if (requestedAddress?.kind === 'node') throw keyedMethodError(method, 'nodeId');
+  if ((requestedAddress?.key ?? options.affinity ?? key) !== key) throw keyedMethodError(method, 'other affinity');
   return { kind: 'owner', key };
 }
 
@@ -68,10 +68,10 @@ export function preferenceOf({ affinity }: CallOptions): Affinity | undefined {
  */
 export function expectNoAddress(name: string, options: CallOptions): void {
   if (addressOf(options) === undefined && options.affinity === undefined) return;
-  const option = options.nodeId === undefined ? 'affinity' : 'nodeId';
+  const optionName = options.nodeId === undefined ? 'affinity' : 'nodeId';
   throw new RpcError(
     'INVALID_ARGUMENT',
-    `${name} calls every worker, and ${option} asks for one: leave the option out, or use a filter`,
+    `${name} calls every worker, and ${optionName} asks for one: leave the option out, or use a filter`,
   );
 }
 

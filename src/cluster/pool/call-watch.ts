@@ -46,8 +46,8 @@ export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
  */
 export class CallWatch {
   readonly #host: PoolHost;
-  readonly #atWorkers: () => readonly CallsAtWorker[];
-  readonly #ejected: () => readonly EjectedWorkers[];
+  readonly #getCallsAtWorkers: () => readonly CallsAtWorker[];
+  readonly #getEjectedWorkers: () => readonly EjectedWorkers[];
   readonly #ownCalls: OwnCalls;
   readonly #tracers: CallTracer[] = [];
 
@@ -59,13 +59,13 @@ export class CallWatch {
   ) {
     this.#ownCalls = host.ownCalls;
     this.#host = host;
-    this.#atWorkers = atWorkers;
-    this.#ejected = () =>
+    this.#getCallsAtWorkers = atWorkers;
+    this.#getEjectedWorkers = () =>
       listEjected(host.runtime.clock.now()).map(({ method, ejected }) => ({
         name: serviceOf(method),
         avoided: ejected,
       }));
-    host.meters.serviceMeters.ejected.add(this.#ejected);
+    host.meters.serviceMeters.ejected.add(this.#getEjectedWorkers);
     host.meters.serviceMeters.callers.add(atWorkers);
     channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
   }
@@ -75,9 +75,9 @@ export class CallWatch {
    */
   unary<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => Promise<T>): Promise<T> {
     if (this.#tracers.length === 0) return run(call);
-    const unary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> =>
+    const runUnary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> =>
       run({ ...call, request, options });
-    return this.#traced({ unary }).unary(call.method, call.request, call.options) as Promise<T>;
+    return this.#tracedChannel({ unary: runUnary }).unary(call.method, call.request, call.options) as Promise<T>;
   }
 
   /**
@@ -88,9 +88,9 @@ export class CallWatch {
     call: TCall,
     run: (call: TCall, watcher: CallWatcher) => AsyncIterableIterator<T>,
   ): AsyncIterableIterator<T> {
-    const counted = (call: TCall): AsyncIterableIterator<T> =>
+    const runCounted = (call: TCall): AsyncIterableIterator<T> =>
       this.#ownCalls.stream((watcher) => run(call, watcher), call);
-    const items = this.#tracers.length === 0 ? counted(call) : this.#tracedStream(call, counted);
+    const items = this.#tracers.length === 0 ? runCounted(call) : this.#tracedStream(call, runCounted);
     const { runtime } = this.#host;
     const { isCounting, serviceMeters } = this.#host.meters;
     if (!(isCounting || runtime.meter.isOn) || isInternal(call.method)) return items;
@@ -114,29 +114,33 @@ export class CallWatch {
       runtime.meter.waitingCalls--;
       endWait();
       endOwnWait?.();
-      for (const end of endSpans) end();
+      for (const endSpan of endSpans) endSpan();
     };
   }
 
   close(): void {
-    this.#host.meters.serviceMeters.callers.delete(this.#atWorkers);
-    this.#host.meters.serviceMeters.ejected.delete(this.#ejected);
+    this.#host.meters.serviceMeters.callers.delete(this.#getCallsAtWorkers);
+    this.#host.meters.serviceMeters.ejected.delete(this.#getEjectedWorkers);
   }
 
   #tracedStream<TCall extends WatchedCall, T>(
     call: TCall,
     run: (call: TCall) => AsyncIterableIterator<T>,
   ): AsyncIterableIterator<T> {
-    const stream = (_: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<T> =>
+    const openStream = (_: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<T> =>
       run({ ...call, request, options });
-    return this.#traced({ stream }).stream(call.method, call.request, call.options) as AsyncIterableIterator<T>;
+    return this.#tracedChannel({ stream: openStream }).stream(
+      call.method,
+      call.request,
+      call.options,
+    ) as AsyncIterableIterator<T>;
   }
 
   /**
    * Wraps `inner` in the tracers' interceptors. `inner` only has to implement the one method of
    * `Channel` that this call uses.
    */
-  #traced(inner: Partial<Record<'unary' | 'stream', unknown>>): Channel {
+  #tracedChannel(inner: Partial<Record<'unary' | 'stream', unknown>>): Channel {
     return intercept(
       inner as Channel,
       this.#tracers.map(({ interceptor }) => interceptor),
@@ -149,29 +153,29 @@ export class CallWatch {
  * because that read starts the call. Later items pass through without an extra promise.
  */
 class TimedStream<T> implements AsyncIterableIterator<T> {
-  readonly #items: AsyncIterator<T>;
+  readonly #itemIterator: AsyncIterator<T>;
   readonly #clock: Clock;
   #firstItems: FirstItems | undefined;
 
   constructor(items: AsyncIterator<T>, firstItems: FirstItems, clock: Clock) {
-    this.#items = items;
+    this.#itemIterator = items;
     this.#firstItems = firstItems;
     this.#clock = clock;
   }
 
   next(): Promise<IteratorResult<T>> {
     const firstItems = this.#firstItems;
-    if (firstItems === undefined) return this.#items.next();
+    if (firstItems === undefined) return this.#itemIterator.next();
     this.#firstItems = undefined;
     const startedAt = this.#clock.now();
-    return this.#items.next().then((result) => {
+    return this.#itemIterator.next().then((result) => {
       if (!result.done) firstItems.record(startedAt);
       return result;
     });
   }
 
   return(): Promise<IteratorResult<T>> {
-    return this.#items.return?.() ?? Promise.resolve(DONE);
+    return this.#itemIterator.return?.() ?? Promise.resolve(DONE);
   }
 
   [Symbol.asyncIterator](): this {

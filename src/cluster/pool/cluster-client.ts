@@ -155,14 +155,14 @@ export class ClusterClient {
     const host = registry?.source && hostOf(registry.source);
     if (host === undefined) throw invalidArgument('registry', 'a WorkerRegistry of a cluster', registry);
     warnOfIgnored(host.runtime.logger, connection);
-    const waiting = new WaitingCalls(host.runtime.clock, maxWaitingCalls);
+    const waitingCalls = new WaitingCalls(host.runtime.clock, maxWaitingCalls);
     this.registry = registry;
     this.#ownCalls = host.ownCalls;
     this.#ownCalls.hasClient = true;
     this.#connections = new WorkerConnections(host, {
       idleMs: idleConnectionMs,
       connection,
-      onReachable: () => waiting.dispatch(),
+      onReachable: () => waitingCalls.dispatch(),
       onConnected: (nodeId) => this.#context.capacities.connected(nodeId),
     });
     this.#context = {
@@ -171,7 +171,7 @@ export class ClusterClient {
       capacities: new ServiceCapacities({
         clock: host.runtime.clock,
         connections: this.#connections,
-        onCapacity: (nodeId) => waiting.dispatch(nodeId),
+        onCapacity: (nodeId) => waitingCalls.dispatch(nodeId),
       }),
       methodStats: new MethodStatsTable(
         () => new WorkerHealth(() => registry.workerCount(), { ejects: ejectWorkers }),
@@ -181,7 +181,7 @@ export class ClusterClient {
       ownCalls: host.ownCalls,
       isLogged: logsCalls(host.runtime.logger),
       budgets: new ServiceBudgets({ hedging }),
-      waiting,
+      waiting: waitingCalls,
       keyedStreams: new KeyedStreams(registry, this.#connections, host.runtime.clock),
       attempts: { first: 0, failover: 0, retry: 0, hedge: 0 },
       callsMade: host.callsMade,
@@ -196,7 +196,7 @@ export class ClusterClient {
       waitForWorkerMs,
     };
     this.#unsubscribe = registry.subscribeWithLocal((event) => this.#onWorkerEvent(event));
-    this.#unsubscribeCapacity = registry.onFreeSlot((nodeId) => waiting.dispatch(nodeId));
+    this.#unsubscribeCapacity = registry.onFreeSlot((nodeId) => waitingCalls.dispatch(nodeId));
     const { clusterClients } = host.runtime.meter;
     // A pool from `createPool` is registered with the process's meter only while it is in use.
     // Otherwise that reference would keep an idle pool from being garbage-collected.
@@ -209,10 +209,10 @@ export class ClusterClient {
    * matches the filter, or to any worker if there is no filter.
    */
   channel(filter?: TagFilterInput): ClientChannel {
-    return this.#channel({ filter, isBroadcast: false });
+    return this.#createChannel({ filter, isBroadcast: false });
   }
 
-  #channel(scope: ChannelScope): Channel {
+  #createChannel(scope: ChannelScope): Channel {
     const { watch, runtime, defaultTimeoutMs } = this.#context;
     return {
       timing: { clock: runtime.clock, defaultTimeoutMs },
@@ -239,7 +239,7 @@ export class ClusterClient {
    * }
    */
   broadcast<TClient>(client: ClientSource<TClient>, filter?: TagFilterInput): Broadcast<TClient> {
-    const ofFilter = this.registry.poolOf(filter);
+    const filteredPool = this.registry.poolOf(filter);
     const withWorkers: BroadcastPool['withWorkers'] = async (
       method,
       options,
@@ -248,7 +248,7 @@ export class ClusterClient {
       const { name } = method;
       expectPublic(name);
       if (method.ownerOf !== undefined) throw keyedMethodError(method, 'broadcast');
-      const pool = ofFilter.withService(serviceOf(name));
+      const pool = filteredPool.withService(serviceOf(name));
       return await this.#withTimeLeft(name, options, async (remainingOptions) => {
         const workers = pool.updated().members.filter(({ services }) => services?.length !== 0);
         if (workers.length === 0) this.registry.warnOfEmpty('broadcast', pool);
@@ -260,7 +260,7 @@ export class ClusterClient {
         return await result;
       });
     };
-    return createBroadcast(client, { channel: this.#channel({ filter, isBroadcast: true }), withWorkers });
+    return createBroadcast(client, { channel: this.#createChannel({ filter, isBroadcast: true }), withWorkers });
   }
 
   /**
@@ -271,10 +271,10 @@ export class ClusterClient {
    * throws if it cannot fetch the list of workers.
    */
   async ownerOf(service: string, key: string, filter?: TagFilterInput): Promise<Worker | undefined> {
-    const owners = new KeyOwners(this.registry, service, filter);
+    const keyOwners = new KeyOwners(this.registry, service, filter);
     return this.registry.source.listing
-      ? this.withWorkers(service, {}, async () => owners.lookUp(key))
-      : owners.lookUp(key);
+      ? this.withWorkers(service, {}, async () => keyOwners.lookUp(key))
+      : keyOwners.lookUp(key);
   }
 
   /**
@@ -359,18 +359,18 @@ export class ClusterClient {
 
   readonly #runStream = (call: ClusterCall, watcher: CallWatcher): AsyncIterableIterator<never> => {
     if (!resumes(call.options)) return new WorkerStream(this.#context, call, watcher);
-    const policy = new RetryPolicy(RESUMED_STREAM);
+    const retryPolicy = new RetryPolicy(RESUMED_STREAM);
     const streamsWith =
       (secondRequest?: ClusterCall['secondRequest']): Channel['stream'] =>
       (method, request, options = NO_OPTIONS) =>
         new WorkerStream(
           this.#context,
-          Object.assign(new ChannelCall(call, { method, request, options }), { policy, secondRequest }),
+          Object.assign(new ChannelCall(call, { method, request, options }), { policy: retryPolicy, secondRequest }),
           watcher,
         );
     const { method, request, options } = call;
-    const resumable = { method, request, options, policy, withSecond: streamsWith };
-    return resumedStream(streamsWith(), resumable, this.#context.runtime) as AsyncIterableIterator<never>;
+    const resumableCall = { method, request, options, policy: retryPolicy, withSecond: streamsWith };
+    return resumedStream(streamsWith(), resumableCall, this.#context.runtime) as AsyncIterableIterator<never>;
   };
 
   /**
@@ -410,7 +410,7 @@ export class ClusterClient {
     if (options.nodeId !== undefined || Object(options.affinity).ownerOf !== undefined)
       expectNoAddress('callAllWorkers', options as CallOptions);
     return this.#withTimeLeft(method, options as CallOptions, (remainingOptions) =>
-      this.#callEach(this.registry.workers(filter), { method, request, options: remainingOptions }),
+      this.#callEachWorker(this.registry.workers(filter), { method, request, options: remainingOptions }),
     );
   }
 
@@ -424,18 +424,18 @@ export class ClusterClient {
     return this.withWorkers(method, options, () => {
       const { timeoutMs = 0 } = options;
       const waitedMs = Math.floor(clock.now() - startedAt);
-      const timeLeft = timeoutMs > 0 && waitedMs > 0 ? { timeoutMs: Math.max(timeoutMs - waitedMs, 1) } : {};
-      return task({ ...options, ...timeLeft });
+      const timeoutOverride = timeoutMs > 0 && waitedMs > 0 ? { timeoutMs: Math.max(timeoutMs - waitedMs, 1) } : {};
+      return task({ ...options, ...timeoutOverride });
     });
   }
 
-  #callEach(
+  #callEachWorker(
     workers: readonly Worker[],
     { method, request, options }: { method: string; request: Uint8Array; options: CallOptions },
   ): Promise<WorkerOutcome[]> {
     return Promise.all(
       workers.map(async (worker): Promise<WorkerOutcome> => {
-        const call = this.registry.acquire(worker.nodeId);
+        const loadToken = this.registry.acquire(worker.nodeId);
         const { callsMade, runtime } = this.#context;
         const meter = callsMade.begin(worker.nodeId, method);
         const startedAt = runtime.clock.now();
@@ -448,7 +448,7 @@ export class ClusterClient {
           error = propagatedError(thrown, method);
           return { worker, ok: false, error };
         } finally {
-          call.release();
+          loadToken.release();
           meter?.end(runtime.clock.now() - startedAt, error);
         }
       }),
@@ -541,9 +541,9 @@ async function waitForListing(
   const { registry, waiting, runtime } = context;
   const { clock } = runtime;
   const { listing } = registry.source;
-  const ms = timeoutMs || Number.POSITIVE_INFINITY;
-  const endsAt = clock.now() + Math.min(ms, context.waitForWorkerMs);
-  if (listing?.pending !== undefined) await waitFor(listing.pending, { clock, signal, ms });
+  const timeLimitMs = timeoutMs || Number.POSITIVE_INFINITY;
+  const endsAt = clock.now() + Math.min(timeLimitMs, context.waitForWorkerMs);
+  if (listing?.pending !== undefined) await waitFor(listing.pending, { clock, signal, ms: timeLimitMs });
   while (registry.source.nodes().length === 0) {
     if (signal?.aborted) throw abortError(method, signal);
     if (listing?.isRefused || clock.now() >= endsAt) throw registry.noWorkerError();

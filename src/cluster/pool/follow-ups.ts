@@ -23,11 +23,11 @@ export function recordDequeue({ signal, deadlineAt }: CallLimits, firstWait: Wai
  * fans out cannot bypass the queue.
  */
 export function claimFollowUp({ signal, deadlineAt }: CallLimits): Wait | undefined {
-  const dequeued = signal && DEQUEUED_CALLS.get(signal);
-  if (!dequeued || Math.abs(deadlineAt - dequeued.deadlineAt) > ROUNDING_MS) return undefined;
+  const dequeuedCall = signal && DEQUEUED_CALLS.get(signal);
+  if (!dequeuedCall || Math.abs(deadlineAt - dequeuedCall.deadlineAt) > DEADLINE_TOLERANCE_MS) return undefined;
   DEQUEUED_CALLS.delete(signal);
-  return dequeued.firstWait;
+  return dequeuedCall.firstWait;
 }
 
 const DEQUEUED_CALLS = new WeakMap<AnySignal, { readonly deadlineAt: number; readonly firstWait: Wait }>();
-const ROUNDING_MS = 5;
+const DEADLINE_TOLERANCE_MS = 5;

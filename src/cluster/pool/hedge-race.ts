@@ -44,7 +44,7 @@ export class HedgeRace<T> {
    * must not run in that timer's context.
    */
   readonly #asyncScope = new AsyncResource('RpcAttempts');
-  readonly #running: Attempt[] = [];
+  readonly #runningAttempts: Attempt[] = [];
   /** Set while a second attempt waits for a slot. */
   #queuedReplacement: AbortController | undefined;
   /** The attempt whose worker was declared failed, and for which a replacement was requested. */
@@ -54,8 +54,8 @@ export class HedgeRace<T> {
    * be opened twice. A replacement would end the same way, so none is started, and the remaining
    * attempt runs alone.
    */
-  #staysAlone = false;
-  #settle!: (outcome: Success<T> | Failure) => void;
+  #isReplacementOff = false;
+  #settleRace!: (outcome: Success<T> | Failure) => void;
 
   constructor(call: RacedCall<T>) {
     this.#call = call;
@@ -67,18 +67,18 @@ export class HedgeRace<T> {
    */
   run(attempt: Attempt): Promise<Success<T> | Failure> {
     return new Promise((resolve) => {
-      this.#settle = resolve;
-      this.#start(attempt);
+      this.#settleRace = resolve;
+      this.#startAttempt(attempt);
     });
   }
 
   /** Starts a second attempt at another worker, because `attempt` is slow. */
   hedge(attempt: Attempt, budget: RetryBudget): void {
-    if (!this.#isAlone(attempt)) return;
+    if (!this.#isOnlyAttempt(attempt)) return;
     try {
       this.#asyncScope.runInAsyncScope(() => {
-        const second = this.#call.hedgeOf(attempt, budget);
-        if (second) this.#start(second);
+        const hedgeAttempt = this.#call.hedgeOf(attempt, budget);
+        if (hedgeAttempt) this.#startAttempt(hedgeAttempt);
       });
     } catch (thrown) {
       logHedgeError(attempt, thrown);
@@ -90,23 +90,26 @@ export class HedgeRace<T> {
    * failed. The first attempt keeps running, because its worker may only have a blocked event loop.
    */
   replace(attempt: Attempt): void {
-    if (!this.#isAlone(attempt) || this.#staysAlone) return;
+    if (!this.#isOnlyAttempt(attempt) || this.#isReplacementOff) return;
     this.#attemptAtFailedWorker = attempt;
     this.#queuedReplacement = new AbortController();
     const { signal } = this.#queuedReplacement;
     void this.#asyncScope.runInAsyncScope(async () => {
-      const second = await this.#call
+      const replacement = await this.#call
         .replacementOf(attempt, signal)
         .catch((thrown: unknown) => void logHedgeError(attempt, thrown));
-      if (signal.aborted) return void second?.abandon();
+      if (signal.aborted) return void replacement?.abandon();
       this.#queuedReplacement = undefined;
-      if (second) this.#start(second);
+      if (replacement) this.#startAttempt(replacement);
     });
   }
 
-  #isAlone(attempt: Attempt): boolean {
+  #isOnlyAttempt(attempt: Attempt): boolean {
     return (
-      this.#running.length === 1 && this.#running[0] === attempt && !this.#queuedReplacement && !attempt.isCommitted
+      this.#runningAttempts.length === 1 &&
+      this.#runningAttempts[0] === attempt &&
+      !this.#queuedReplacement &&
+      !attempt.isCommitted
     );
   }
 
@@ -121,40 +124,41 @@ export class HedgeRace<T> {
    */
   commit(attempt: Attempt): void {
     this.#leaveQueue();
-    const index = this.#running.findIndex((other) => other !== attempt);
-    if (index >= 0 && this.#running.includes(attempt)) this.#running.splice(index, 1)[0]?.cancel(attempt);
+    const index = this.#runningAttempts.findIndex((other) => other !== attempt);
+    if (index >= 0 && this.#runningAttempts.includes(attempt))
+      this.#runningAttempts.splice(index, 1)[0]?.cancel(attempt);
   }
 
-  #start(attempt: Attempt): void {
-    this.#running.push(attempt);
+  #startAttempt(attempt: Attempt): void {
+    this.#runningAttempts.push(attempt);
     this.#call.send(attempt).then(
-      (response) => this.#responded(attempt, response),
-      (thrown: unknown) => this.#failed(attempt, this.#call.failed(attempt, thrown)),
+      (response) => this.#handleResponse(attempt, response),
+      (thrown: unknown) => this.#handleFailure(attempt, this.#call.failed(attempt, thrown)),
     );
   }
 
-  #responded(attempt: Attempt, response: T): void {
-    if (!attempt.cancelled) return this.#finish(attempt, this.#call.succeeded(attempt, response));
+  #handleResponse(attempt: Attempt, response: T): void {
+    if (!attempt.cancelled) return this.#finishRace(attempt, this.#call.succeeded(attempt, response));
     attempt.abandon();
     this.#call.discard(response);
   }
 
-  #failed(attempt: Attempt, failure: Failure): void {
+  #handleFailure(attempt: Attempt, failure: Failure): void {
     if (attempt.cancelled) return;
-    this.#running.splice(this.#running.indexOf(attempt), 1);
-    if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
+    this.#runningAttempts.splice(this.#runningAttempts.indexOf(attempt), 1);
+    if (failure.kind === 'callError' || this.#runningAttempts.length === 0) return this.#finishRace(attempt, failure);
     this.#call.recordParallelFailure(failure);
-    this.#staysAlone ||= failure.kind === 'cancelled';
+    this.#isReplacementOff ||= failure.kind === 'cancelled';
     // A full worker has refused the replacement, so queue it again. A full worker reserves its next
     // free slot only for a call that is waiting in the queue.
     if (failure.kind === 'full' && this.#attemptAtFailedWorker) this.replace(this.#attemptAtFailedWorker);
   }
 
-  #finish(attempt: Attempt, outcome: Success<T> | Failure): void {
-    this.#settle(outcome);
+  #finishRace(attempt: Attempt, outcome: Success<T> | Failure): void {
+    this.#settleRace(outcome);
     this.#leaveQueue();
-    for (let other = this.#running.pop(); other; other = this.#running.pop())
-      if (other !== attempt) other.cancel(attempt);
+    for (let losingAttempt = this.#runningAttempts.pop(); losingAttempt; losingAttempt = this.#runningAttempts.pop())
+      if (losingAttempt !== attempt) losingAttempt.cancel(attempt);
   }
 }
 

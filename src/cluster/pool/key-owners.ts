@@ -49,7 +49,7 @@ export class KeyOwners {
   ownerOf(key: string): Worker | undefined {
     if (typeof key !== 'string' && !hostOf(this.#registry.source)?.keys?.has(this.#service))
       throw invalidSecret('key', 'a string');
-    const owner = workerAt(this.#pool.updated(), { kind: 'owner', key: toKey(key) });
+    const owner = workerAt(this.#pool.updated(), { kind: 'owner', key: toKeyString(key) });
     return owner && toSnapshot(owner);
   }
 
@@ -66,18 +66,18 @@ export class KeyOwners {
   subscribe(listener: OwnersListener): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function', listener);
     this.#registry.warnOfEmpty('onOwnersChange', this.#pool);
-    let known = this.#ownersFingerprint();
-    const keys = hostOf(this.#registry.source)?.keys;
-    const unsubscribeKeys = keys?.subscribe(this.#service, this.#toSubscription(listener));
+    let knownFingerprint = this.#ownersFingerprint();
+    const nodeKeys = hostOf(this.#registry.source)?.keys;
+    const unsubscribeKeys = nodeKeys?.subscribe(this.#service, this.#toSubscription(listener));
     const unsubscribeRegistry = this.#registry.subscribeWithLocal(() => {
-      if (keys?.has(this.#service)) return;
+      if (nodeKeys?.has(this.#service)) return;
       // A pool from `createPool` forgets all nodes when it becomes idle. That is not a change of
       // the owners.
       if (this.#registry.source.listing && this.#registry.source.nodes().length === 0) return;
       this.#registry.warnOfEmpty('onOwnersChange', this.#pool);
-      const current = this.#ownersFingerprint();
-      if (current === known) return;
-      known = current;
+      const currentFingerprint = this.#ownersFingerprint();
+      if (currentFingerprint === knownFingerprint) return;
+      knownFingerprint = currentFingerprint;
       Promise.resolve(listener((key) => this.ownerOf(key), { isStale: false })).catch(this.#logFailure);
     });
     return () => {
@@ -87,16 +87,18 @@ export class KeyOwners {
   }
 
   #toSubscription(listener: OwnersListener): KeySubscription {
-    const tell: KeySubscription['tell'] = async (holderOf, isStale) => {
+    const notifyListener: KeySubscription['tell'] = async (holderOf, isStale) => {
       const ownerOf = (key: string): Worker | undefined => {
-        const holder = holderOf(toKey(key));
-        if (holder === undefined) return undefined;
-        const { nodeId, epoch, address, tags } = holder;
+        const keyHolder = holderOf(toKeyString(key));
+        if (keyHolder === undefined) return undefined;
+        const { nodeId, epoch, address, tags } = keyHolder;
         // The handoff can learn of a process earlier or later than gossip does. If the registry
         // does not list this process, build the worker from what the handoff knows.
-        const listed = workerAt(this.#pool.updated(), { kind: 'node', nodeId });
+        const listedWorker = workerAt(this.#pool.updated(), { kind: 'node', nodeId });
         return toSnapshot(
-          listed?.epoch === epoch ? listed : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}),
+          listedWorker?.epoch === epoch
+            ? listedWorker
+            : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}),
         );
       };
       await listener(ownerOf, { isStale });
@@ -106,7 +108,9 @@ export class KeyOwners {
       filter: this.#hasFilter ? this.#pool.filter : undefined,
       // Bind the listener to the subscriber's async context. Any call can trigger a change, and the
       // listener must not run in that call's context.
-      tell: AsyncResource.bind((...args: Parameters<typeof tell>) => tell(...args).catch(this.#logFailure)),
+      tell: AsyncResource.bind((...args: Parameters<typeof notifyListener>) =>
+        notifyListener(...args).catch(this.#logFailure),
+      ),
     };
   }
 
@@ -130,7 +134,7 @@ export class KeyOwners {
  * Converts a key to a string. Integers are accepted because a method with `@ownerOf` can have
  * integer keys, which a program may store unconverted.
  */
-function toKey(key: unknown): string {
+function toKeyString(key: unknown): string {
   if (typeof key === 'string' || typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
   throw invalidSecret('key', 'a string');
 }

@@ -35,9 +35,9 @@ export class KeyedStreams {
   readonly #registry: WorkerRegistry;
   readonly #connections: WorkerConnections;
   readonly #clock: Clock;
-  readonly #running = new Set<KeyedAttempt>();
+  readonly #runningAttempts = new Set<KeyedAttempt>();
   /** The running streams whose worker has failed, each with the process that failed. */
-  readonly #orphans = new Map<KeyedAttempt, WorkerProcess>();
+  readonly #orphanedAttempts = new Map<KeyedAttempt, WorkerProcess>();
   /**
    * The failed process that each stream last moved away from. The key is the stream's retry policy,
    * because that object is shared by all attempts of the stream.
@@ -54,7 +54,7 @@ export class KeyedStreams {
 
   /** Watches an attempt until {@link delete} is called for it. */
   add(attempt: KeyedAttempt): void {
-    this.#running.add(attempt);
+    this.#runningAttempts.add(attempt);
     this.#forgetCrashIfBack(attempt.owner.policy);
   }
 
@@ -63,23 +63,23 @@ export class KeyedStreams {
    * alive again. That process was only paused or partitioned, and did not crash.
    */
   #forgetCrashIfBack(policy: RetryPolicy): void {
-    const left = this.#lastFailedProcess.get(policy);
-    const node = left && this.#registry.source.nodes().find(({ nodeId }) => nodeId === left.nodeId);
-    if (node === undefined || node.epoch !== left?.epoch || !isActive(node.state)) return;
+    const failedProcess = this.#lastFailedProcess.get(policy);
+    const node = failedProcess && this.#registry.source.nodes().find(({ nodeId }) => nodeId === failedProcess.nodeId);
+    if (node === undefined || node.epoch !== failedProcess?.epoch || !isActive(node.state)) return;
     this.#lastFailedProcess.delete(policy);
     policy.forgetCrash();
   }
 
   delete(attempt: KeyedAttempt): void {
-    this.#running.delete(attempt);
-    this.#orphans.delete(attempt);
+    this.#runningAttempts.delete(attempt);
+    this.#orphanedAttempts.delete(attempt);
   }
 
   /**
    * Handles an event of the worker registry. Call this before the worker's connection is retired.
    */
   handleEvent(event: WorkerEvent): void {
-    if (this.#running.size === 0) return;
+    if (this.#runningAttempts.size === 0) return;
     if (event.kind === 'workerFailed') this.#hasNewFailure = true;
     else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch)
       void this.#checkRestart(event.previous);
@@ -96,14 +96,15 @@ export class KeyedStreams {
    * are then already running at the new process.
    */
   async #checkRestart(previous: Worker): Promise<void> {
-    const attempts = [...this.#running].filter(
+    const attempts = [...this.#runningAttempts].filter(
       ({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false,
     );
     if (attempts.length === 0) return;
     try {
       await this.#connections.expectAlive(previous, undefined);
     } catch {
-      for (const attempt of attempts) if (this.#running.has(attempt)) this.#orphans.set(attempt, previous);
+      for (const attempt of attempts)
+        if (this.#runningAttempts.has(attempt)) this.#orphanedAttempts.set(attempt, previous);
       this.#scheduleCheck();
     }
   }
@@ -112,27 +113,27 @@ export class KeyedStreams {
    * Schedules a check unless one is pending, because one membership change can cause many events.
    */
   #scheduleCheck(): void {
-    if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphans.size > 0)) return;
+    if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphanedAttempts.size > 0)) return;
     this.#isCheckScheduled = true;
-    this.#clock.afterInput(() => this.#check());
+    this.#clock.afterInput(() => this.#checkForFailures());
   }
 
-  #check(): void {
+  #checkForFailures(): void {
     const { source } = this.#registry;
     const nodes = source.nodes();
     const hasNewFailure = this.#hasNewFailure;
     this.#isCheckScheduled = false;
     this.#hasNewFailure = false;
-    if (mayBeCutOff(nodes, this.#registry)) return this.#orphans.clear();
-    const byId = new Map(nodes.map((node) => [node.nodeId, node]));
-    for (const attempt of hasNewFailure ? this.#running : []) {
-      const node = byId.get(attempt.worker.nodeId);
-      if (node?.state === 'failed' && node.epoch >= attempt.worker.epoch) this.#orphans.set(attempt, node);
+    if (mayBeCutOff(nodes, this.#registry)) return this.#orphanedAttempts.clear();
+    const nodesById = new Map(nodes.map((node) => [node.nodeId, node]));
+    for (const attempt of hasNewFailure ? this.#runningAttempts : []) {
+      const node = nodesById.get(attempt.worker.nodeId);
+      if (node?.state === 'failed' && node.epoch >= attempt.worker.epoch) this.#orphanedAttempts.set(attempt, node);
     }
-    for (const [attempt, failed] of this.#orphans) {
-      const node = byId.get(failed.nodeId);
-      if (node?.epoch === failed.epoch && isActive(node.state)) this.#orphans.delete(attempt);
-      else this.#endIfMoved(attempt, failed);
+    for (const [attempt, failedProcess] of this.#orphanedAttempts) {
+      const node = nodesById.get(failedProcess.nodeId);
+      if (node?.epoch === failedProcess.epoch && isActive(node.state)) this.#orphanedAttempts.delete(attempt);
+      else this.#endIfMoved(attempt, failedProcess);
     }
   }
 
@@ -142,7 +143,7 @@ export class KeyedStreams {
     // a large cluster, a partitioned node suspects one worker after another, and declares the first
     // ones failed long before it loses its quorum.
     if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
-    this.#orphans.delete(attempt);
+    this.#orphanedAttempts.delete(attempt);
     this.#forgetCrashIfBack(policy);
     this.#lastFailedProcess.set(policy, failed);
     const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
@@ -157,7 +158,9 @@ export class KeyedStreams {
  * callers have died, could otherwise never fail over.
  */
 function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: WorkerRegistry): boolean {
-  const count = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;
+  const countInState = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;
   const failedWorkers = nodes.filter((node) => node.state === 'failed' && isMatch(workerFilter, node, () => {}));
-  return count('suspect') >= count('alive') || (source.hasQuorum?.() === false && failedWorkers.length > 1);
+  return (
+    countInState('suspect') >= countInState('alive') || (source.hasQuorum?.() === false && failedWorkers.length > 1)
+  );
 }

@@ -29,17 +29,17 @@ export class OwnCalls {
   /** Whether the program has created a client for workers. */
   hasClient = false;
   readonly #clock: Clock;
-  readonly #streams = new LinkedList<StreamRef>();
+  readonly #runningStreams = new LinkedList<StreamRef>();
   readonly #droppedStreams = new FinalizationRegistry<StreamRef>((ref) => this.endStream(ref));
-  readonly #closed = new Deferred<void>();
+  readonly #whenClosed = new Deferred<void>();
   #unaryCount = 0;
   #streamCount = 0;
   /** The streams whose call has ended, but whose reader has not yet reached the end. */
-  readonly #buffered = new LinkedList<StreamRef>();
+  readonly #bufferedStreams = new LinkedList<StreamRef>();
   #openingCount = 0;
   #isOpen = true;
   #isClosed = false;
-  #idle: Deferred<void> | undefined;
+  #whenIdle: Deferred<void> | undefined;
   #sweepTimer: ScheduledTask | undefined;
 
   constructor(clock: Clock, owner: CallOwner = { name: 'node' }) {
@@ -53,7 +53,7 @@ export class OwnCalls {
 
   /** How many calls a close would cut off now, including streams that are still being read. */
   get unfinished(): number {
-    return this.size + this.#buffered.toArray().length;
+    return this.size + this.#bufferedStreams.toArray().length;
   }
 
   get isOpen(): boolean {
@@ -65,7 +65,12 @@ export class OwnCalls {
    * call is not admitted, in which case the caller must call {@link refuse}.
    */
   beginUnary(): boolean {
-    if (!this.#isOpen && this.#streamCount === 0 && this.#buffered.first === undefined && this.#openingCount === 0)
+    if (
+      !this.#isOpen &&
+      this.#streamCount === 0 &&
+      this.#bufferedStreams.first === undefined &&
+      this.#openingCount === 0
+    )
       return false;
     this.#unaryCount++;
     if (this.size === 1) this.owner.onBusy?.(true);
@@ -100,18 +105,18 @@ export class OwnCalls {
    */
   beginStream(stream: Cancellable): StreamRef | undefined {
     if (!this.#isOpen && this.#openingCount === 0) return undefined;
-    const ref = new StreamRef(stream);
-    this.recordRunning(ref);
-    return ref;
+    const streamRef = new StreamRef(stream);
+    this.recordRunning(streamRef);
+    return streamRef;
   }
 
   /** Records that the stream has a call in flight, either its first call or a resumption. */
   recordRunning(ref: StreamRef): void {
     // After `close`, do not count the stream, because `onBusy` would reactivate the closed pool.
     // The call fails anyway, since the connections are closed.
-    if (ref.list === this.#streams || this.#isClosed) return;
+    if (ref.list === this.#runningStreams || this.#isClosed) return;
     ref.list?.remove(ref);
-    this.#streams.push(ref);
+    this.#runningStreams.push(ref);
     this.#streamCount++;
     if (this.size === 1) this.owner.onBusy?.(true);
     this.#sweepLater();
@@ -119,24 +124,24 @@ export class OwnCalls {
 
   /** Records that the stream's call has ended, although its reader may still have items to read. */
   recordBuffered(ref: StreamRef): void {
-    if (ref.list === this.#buffered) return;
-    const wasRunning = this.#remove(ref);
-    this.#buffered.push(ref);
+    if (ref.list === this.#bufferedStreams) return;
+    const wasRunning = this.#removeStream(ref);
+    this.#bufferedStreams.push(ref);
     if (wasRunning) this.#recordEnd();
   }
 
   endStream(ref: StreamRef): void {
-    const wasRunning = this.#remove(ref);
+    const wasRunning = this.#removeStream(ref);
     if (ref.weak) this.#droppedStreams.unregister(ref);
     ref.strong = undefined;
     ref.weak = undefined;
     if (wasRunning) this.#recordEnd();
-    else if (this.#isIdle) this.#idle?.resolve();
+    else if (this.#isIdle) this.#whenIdle?.resolve();
   }
 
   /** Removes a stream from its list. Returns whether it was counted as a call in flight. */
-  #remove(ref: StreamRef): boolean {
-    const wasRunning = ref.list === this.#streams;
+  #removeStream(ref: StreamRef): boolean {
+    const wasRunning = ref.list === this.#runningStreams;
     ref.list?.remove(ref);
     if (wasRunning) this.#streamCount--;
     return wasRunning;
@@ -150,7 +155,7 @@ export class OwnCalls {
    */
   async refuse(method: string, { signal, timeoutMs }: CallOptions): Promise<never> {
     this.hasRefused = true;
-    await waitFor(this.#closed.promise, { clock: this.#clock, signal, ms: timeoutMs || Number.POSITIVE_INFINITY });
+    await waitFor(this.#whenClosed.promise, { clock: this.#clock, signal, ms: timeoutMs || Number.POSITIVE_INFINITY });
     // Yield first, so that a loop that catches the error and calls again cannot block the event
     // loop.
     await this.#nextIteration();
@@ -165,10 +170,10 @@ export class OwnCalls {
   /** Stops admitting calls, and waits up to `ms` milliseconds for the calls in flight to end. */
   async drain(ms: number): Promise<void> {
     this.#isOpen = false;
-    for (const ref of this.#buffered.toArray()) ref.stream?.followSignal();
+    for (const streamRef of this.#bufferedStreams.toArray()) streamRef.stream?.followSignal();
     if (this.#isIdle || ms <= 0) return;
-    this.#idle ??= new Deferred();
-    await waitFor(this.#idle.promise, { clock: this.#clock, ms });
+    this.#whenIdle ??= new Deferred();
+    await waitFor(this.#whenIdle.promise, { clock: this.#clock, ms });
   }
 
   /**
@@ -178,9 +183,9 @@ export class OwnCalls {
   async close(): Promise<void> {
     this.#isOpen = false;
     this.#isClosed = true;
-    this.#closed.resolve();
-    if (this.#streams.first || this.#buffered.first) await this.#nextIteration();
-    for (const ref of this.#refs) ref.stream?.cancel();
+    this.#whenClosed.resolve();
+    if (this.#runningStreams.first || this.#bufferedStreams.first) await this.#nextIteration();
+    for (const streamRef of this.#allStreamRefs) streamRef.stream?.cancel();
     this.#sweepTimer?.cancel();
     // Wait for two event-loop iterations: refused calls fail in the first, so their callers'
     // callbacks have run by the second.
@@ -189,30 +194,30 @@ export class OwnCalls {
   }
 
   #sweepLater(): void {
-    this.#sweepTimer ??= this.#clock.schedule(SWEEP_MS, this.#sweep, { unref: true });
+    this.#sweepTimer ??= this.#clock.schedule(SWEEP_INTERVAL_MS, this.#sweepStreams, { unref: true });
   }
 
-  readonly #sweep = (): void => {
+  readonly #sweepStreams = (): void => {
     this.#sweepTimer = undefined;
-    for (const ref of this.#refs) {
-      if (ref.strong === undefined) continue;
-      ref.weak = new WeakRef(ref.strong);
-      this.#droppedStreams.register(ref.strong, ref, ref);
-      ref.strong = undefined;
+    for (const streamRef of this.#allStreamRefs) {
+      if (streamRef.strong === undefined) continue;
+      streamRef.weak = new WeakRef(streamRef.strong);
+      this.#droppedStreams.register(streamRef.strong, streamRef, streamRef);
+      streamRef.strong = undefined;
     }
   };
 
-  get #refs(): StreamRef[] {
-    return [...this.#streams.toArray(), ...this.#buffered.toArray()];
+  get #allStreamRefs(): StreamRef[] {
+    return [...this.#runningStreams.toArray(), ...this.#bufferedStreams.toArray()];
   }
 
   get #isIdle(): boolean {
-    return this.size === 0 && this.#buffered.first === undefined;
+    return this.size === 0 && this.#bufferedStreams.first === undefined;
   }
 
   #recordEnd(): void {
     if (this.size === 0) this.owner.onBusy?.(false);
-    if (this.#idle !== undefined && this.#isIdle) this.#idle.resolve();
+    if (this.#whenIdle !== undefined && this.#isIdle) this.#whenIdle.resolve();
   }
 
   #nextIteration(): Promise<void> {
@@ -249,9 +254,9 @@ interface Cancellable {
 }
 
 /**
- * A reference to a stream that starts out strong and becomes weak within {@link SWEEP_MS}, so that
- * a stream that its reader drops without ending it can be garbage-collected. Short streams never
- * get a `WeakRef`, because only a full garbage collection frees the target of a `WeakRef`.
+ * A reference to a stream that starts out strong and becomes weak within {@link SWEEP_INTERVAL_MS},
+ * so that a stream that its reader drops without ending it can be garbage-collected. Short streams
+ * never get a `WeakRef`, because only a full garbage collection frees the target of a `WeakRef`.
  */
 class StreamRef implements Linked<StreamRef> {
   strong: Cancellable | undefined;
@@ -269,7 +274,7 @@ class StreamRef implements Linked<StreamRef> {
   }
 }
 
-const SWEEP_MS = 1_000;
+const SWEEP_INTERVAL_MS = 1_000;
 
 interface StreamCall {
   readonly method: { readonly name: string };
@@ -278,11 +283,11 @@ interface StreamCall {
 
 /** A stream that tells {@link OwnCalls} when it begins and ends. */
 class OwnStream<T> extends PullIterator<T> implements CallWatcher {
-  readonly #items: AsyncIterator<T>;
-  readonly #calls: OwnCalls;
+  readonly #itemIterator: AsyncIterator<T>;
+  readonly #ownCalls: OwnCalls;
   readonly #call: StreamCall;
   #hasBegun = false;
-  #ref: StreamRef | undefined;
+  #streamRef: StreamRef | undefined;
   #pendingReads = 0;
   #isCancelled = false;
   #isCallOver = false;
@@ -291,34 +296,34 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
 
   constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, call: StreamCall) {
     super();
-    this.#calls = calls;
+    this.#ownCalls = calls;
     this.#call = call;
     this.#signal = signalOf(call.options);
-    this.#items = open(this);
+    this.#itemIterator = open(this);
   }
 
   onCallBegun(): void {
-    if (!this.#isCallOver || this.#ref === undefined) return;
+    if (!this.#isCallOver || this.#streamRef === undefined) return;
     this.#isCallOver = false;
-    this.#calls.recordRunning(this.#ref);
+    this.#ownCalls.recordRunning(this.#streamRef);
     this.followSignal();
   }
 
   onCallEnded(): void {
-    if (this.#ref === undefined) return;
+    if (this.#streamRef === undefined) return;
     this.#isCallOver = true;
     // Remove the abort listener, so that a long-lived signal does not keep a dropped stream in
     // memory. From here on, an abort only matters during a drain.
-    if (this.#calls.isOpen) this.#removeAbortListener?.();
-    this.#calls.recordBuffered(this.#ref);
+    if (this.#ownCalls.isOpen) this.#removeAbortListener?.();
+    this.#ownCalls.recordBuffered(this.#streamRef);
   }
 
   pull(): Pulled<T> {
-    if (!this.#hasBegun && !this.#begin()) {
-      settleQuietly(() => this.#items.return?.());
-      return this.#calls.refuse(this.#call.method.name, this.#call.options);
+    if (!this.#hasBegun && !this.#beginStream()) {
+      settleQuietly(() => this.#itemIterator.return?.());
+      return this.#ownCalls.refuse(this.#call.method.name, this.#call.options);
     }
-    const result = pull(this.#items);
+    const result = pull(this.#itemIterator);
     if (!(result instanceof Promise)) return result;
     this.#pendingReads++;
     return result.then(this.#onResult, this.#onFailure);
@@ -326,8 +331,8 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
 
   return(): Promise<IteratorResult<T>> {
     this.#hasBegun = true;
-    this.#end();
-    return this.#items.return?.() ?? Promise.resolve(DONE);
+    this.#endStream();
+    return this.#itemIterator.return?.() ?? Promise.resolve(DONE);
   }
 
   /**
@@ -335,50 +340,50 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
    * because a stream that is between two resumptions has no call on any connection.
    */
   cancel(): void {
-    this.#end();
+    this.#endStream();
     if (this.#pendingReads === 0) return;
     this.#isCancelled = true;
-    settleQuietly(() => this.#items.return?.());
+    settleQuietly(() => this.#itemIterator.return?.());
   }
 
-  #begin(): boolean {
+  #beginStream(): boolean {
     this.#hasBegun = true;
     if (this.#signal?.aborted) return true;
-    this.#ref = this.#calls.beginStream(this);
-    if (this.#ref !== undefined) this.followSignal();
-    return this.#ref !== undefined;
+    this.#streamRef = this.#ownCalls.beginStream(this);
+    if (this.#streamRef !== undefined) this.followSignal();
+    return this.#streamRef !== undefined;
   }
 
   followSignal(): void {
     const signal = this.#signal;
-    if (signal?.aborted) return this.#end();
+    if (signal?.aborted) return this.#endStream();
     this.#removeAbortListener?.();
-    this.#removeAbortListener = signal && onAbort(signal, () => this.#end());
+    this.#removeAbortListener = signal && onAbort(signal, () => this.#endStream());
   }
 
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
     this.#pendingReads--;
     if (!result.done) return result;
-    this.#end();
+    this.#endStream();
     if (!this.#isCancelled) return result;
     this.#isCancelled = false;
-    const method = this.#call.method.name;
+    const methodName = this.#call.method.name;
     throw propagatedError(
-      new RpcError('CANCELLED', `${method} was cancelled, because this ${this.#calls.owner.name} has closed`),
-      method,
+      new RpcError('CANCELLED', `${methodName} was cancelled, because this ${this.#ownCalls.owner.name} has closed`),
+      methodName,
     );
   };
 
   readonly #onFailure = (error: unknown): never => {
     this.#pendingReads--;
-    this.#end();
+    this.#endStream();
     throw error;
   };
 
-  #end(): void {
+  #endStream(): void {
     this.#removeAbortListener?.();
-    const ref = this.#ref;
-    this.#ref = undefined;
-    if (ref) this.#calls.endStream(ref);
+    const streamRef = this.#streamRef;
+    this.#streamRef = undefined;
+    if (streamRef) this.#ownCalls.endStream(streamRef);
   }
 }

@@ -12,8 +12,8 @@ import type { SearchingCall } from './worker-search.ts';
  * reference to the request, so that the request can be garbage-collected.
  */
 export class PastWait {
-  readonly #waiting: WaitingCalls;
-  readonly #key: QueueKey;
+  readonly #waitingCalls: WaitingCalls;
+  readonly #queueKey: QueueKey;
   readonly #signal: AnySignal | undefined;
   readonly #deadlineAt: number;
   /**
@@ -25,7 +25,7 @@ export class PastWait {
    * The wait to report. Undefined once the end of the call has been recorded, so that it is
    * reported at most once.
    */
-  #item: (QueueItem & Wait) | undefined;
+  #queueItem: (QueueItem & Wait) | undefined;
 
   /** `first` is the wait of this call, or of an earlier call of the same handler. */
   constructor(
@@ -34,13 +34,13 @@ export class PastWait {
     { call, firstWait }: { readonly call: SearchingCall; readonly firstWait: Wait },
   ) {
     const { priority = 0, tenant = '' } = call.options;
-    this.#waiting = waiting;
-    this.#key = key;
+    this.#waitingCalls = waiting;
+    this.#queueKey = key;
     this.#signal = call.signal;
     this.#deadlineAt = call.deadlineAt;
     this.#waitIsBlamedUntil =
       firstWait.startedAt + 4 * Math.max(firstWait.waitedMs, waiting.clock.now() - call.startedAt);
-    this.#item = { priority, tenant, isRequeued: false, ...firstWait };
+    this.#queueItem = { priority, tenant, isRequeued: false, ...firstWait };
   }
 
   /**
@@ -48,12 +48,13 @@ export class PastWait {
    * and the wait is to blame. Idempotent.
    */
   recordEnd(): void {
-    const now = this.#waiting.clock.now();
+    const now = this.#waitingCalls.clock.now();
     // Allow 1 ms of tolerance. The worker receives the timeout in whole milliseconds, so it can
     // time out slightly before the deadline.
     const hasGivenUp = this.#signal?.aborted || now >= this.#deadlineAt - 1;
-    if (this.#item && hasGivenUp && now < this.#waitIsBlamedUntil) this.#waiting.recordLoss(this.#key, this.#item);
-    this.#item = undefined;
+    if (this.#queueItem && hasGivenUp && now < this.#waitIsBlamedUntil)
+      this.#waitingCalls.recordLoss(this.#queueKey, this.#queueItem);
+    this.#queueItem = undefined;
   }
 
   /**
@@ -64,8 +65,8 @@ export class PastWait {
    */
   watchHandler(deadlines: DeadlineTimer): void {
     const signal = this.#signal;
-    if (!signal || !this.#item || this.#deadlineAt >= this.#waitIsBlamedUntil) return;
-    const marginMs = (this.#deadlineAt - this.#item.startedAt) / 20;
+    if (!signal || !this.#queueItem || this.#deadlineAt >= this.#waitIsBlamedUntil) return;
+    const marginMs = (this.#deadlineAt - this.#queueItem.startedAt) / 20;
     const scheduleAt = (deadlineAt: number, onDeadline: () => void): void =>
       deadlines.add({ deadlineAt, heapIndex: NOT_IN_HEAP, onDeadline });
     scheduleAt(this.#deadlineAt - marginMs, () => {

@@ -70,18 +70,18 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
   list: LinkedList<QueueEntry> | undefined = undefined;
   previous: QueueEntry | undefined = undefined;
   next: QueueEntry | undefined = undefined;
-  readonly #outcome = new Deferred<unknown>();
+  readonly #waitOutcome = new Deferred<unknown>();
   readonly #host: EntryHost;
   readonly #extensionMs: WaitLimit['extensionMs'];
   readonly #removeAbortListener: (() => void) | undefined;
-  #timer: ScheduledTask | undefined;
+  #waitTimer: ScheduledTask | undefined;
 
   constructor(call: WaitingCall<T>, { ms, extensionMs, signal }: WaitLimit, host: EntryHost) {
     this.call = call;
     this.isRequeued = call.isRequeued;
     this.#host = host;
     this.#extensionMs = extensionMs;
-    this.#schedule(Math.max(ms, 0));
+    this.#scheduleTimeout(Math.max(ms, 0));
     if (signal?.aborted) this.end();
     else this.#removeAbortListener = signal && onAbort(signal, () => this.end());
   }
@@ -103,7 +103,7 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
    * aborted.
    */
   get outcome(): Promise<T | undefined> {
-    return this.#outcome.promise as Promise<T | undefined>;
+    return this.#waitOutcome.promise as Promise<T | undefined>;
   }
 
   /**
@@ -114,12 +114,12 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
     try {
       const result = this.call.begin();
       if (result === undefined) return false;
-      this.#outcome.resolve(result);
+      this.#waitOutcome.resolve(result);
     } catch (error) {
       // `begin` runs the application's filters and strategies, which may throw.
-      this.#outcome.reject(error);
+      this.#waitOutcome.reject(error);
     }
-    this.#stop();
+    this.#stopWaiting();
     return true;
   }
 
@@ -129,18 +129,18 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
    */
   end(failure?: { readonly error: unknown }): void {
     void Promise.resolve().then(() => {
-      this.#stop();
+      this.#stopWaiting();
       this.#host.remove(this);
-      if (failure) this.#outcome.reject(failure.error);
-      else this.#outcome.resolve(undefined);
+      if (failure) this.#waitOutcome.reject(failure.error);
+      else this.#waitOutcome.resolve(undefined);
     });
   }
 
-  #schedule(ms: number): void {
-    this.#timer = this.#host.clock.schedule(ms, () => {
+  #scheduleTimeout(ms: number): void {
+    this.#waitTimer = this.#host.clock.schedule(ms, () => {
       try {
-        const nextMs = this.#extensionMs?.() ?? 0;
-        if (nextMs > 0) this.#schedule(nextMs);
+        const extraWaitMs = this.#extensionMs?.() ?? 0;
+        if (extraWaitMs > 0) this.#scheduleTimeout(extraWaitMs);
         else this.end();
       } catch (error) {
         this.end({ error });
@@ -148,8 +148,8 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
     });
   }
 
-  #stop(): void {
-    this.#timer?.cancel();
+  #stopWaiting(): void {
+    this.#waitTimer?.cancel();
     this.#removeAbortListener?.();
   }
 }

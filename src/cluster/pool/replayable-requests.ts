@@ -11,15 +11,15 @@ import { openRequests } from '../../rpc/streams/request-source.ts';
  * asked for the next item.
  */
 export class ReplayableRequests {
-  readonly #source: Iterable<unknown> | AsyncIterable<unknown>;
+  readonly #requestSource: Iterable<unknown> | AsyncIterable<unknown>;
   readonly #asyncScope = new AsyncResource('RpcRequests');
   #iterator: Iterator<unknown> | AsyncIterator<unknown> | undefined;
   #firstItem: Promise<IteratorResult<unknown>> | undefined;
-  #reader: Reader = { state: 'new' };
+  #currentReader: Reader = { state: 'new' };
   #isCommitted = false;
 
   constructor(source: Iterable<unknown> | AsyncIterable<unknown>) {
-    this.#source = source;
+    this.#requestSource = source;
   }
 
   /**
@@ -27,8 +27,8 @@ export class ReplayableRequests {
    * and see the end of the stream once the attempt has failed.
    */
   forAttempt(): AsyncIterable<unknown> {
-    const reader = this.#reader;
-    return { [Symbol.asyncIterator]: () => this.#open(reader) };
+    const reader = this.#currentReader;
+    return { [Symbol.asyncIterator]: () => this.#openIterator(reader) };
   }
 
   /**
@@ -37,8 +37,8 @@ export class ReplayableRequests {
    */
   rewind(): boolean {
     if (this.#isCommitted) return false;
-    this.#reader.state = 'done';
-    this.#reader = { state: 'new' };
+    this.#currentReader.state = 'done';
+    this.#currentReader = { state: 'new' };
     return true;
   }
 
@@ -48,38 +48,38 @@ export class ReplayableRequests {
    */
   commit(): void {
     this.#isCommitted = true;
-    if (this.#reader.state === 'done') this.close();
+    if (this.#currentReader.state === 'done') this.close();
   }
 
   /** Closes the source, if reading has begun. Idempotent. */
   close(): void {
     const iterator = this.#iterator;
     this.#iterator = undefined;
-    this.#reader.state = 'done';
+    this.#currentReader.state = 'done';
     this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
   }
 
-  #open(reader: Reader): AsyncIterator<unknown> {
-    if (reader !== this.#reader) return { next: () => this.#next(reader) };
+  #openIterator(reader: Reader): AsyncIterator<unknown> {
+    if (reader !== this.#currentReader) return { next: () => this.#readNextRequest(reader) };
     if (reader.state !== 'new') {
       // The same attempt iterates over the requests a second time. Only the source knows whether
       // that restarts or continues the stream, so open the source again and allow no more retries.
       this.commit();
-      return openRequests(this.#source) as AsyncIterator<unknown>;
+      return openRequests(this.#requestSource) as AsyncIterator<unknown>;
     }
-    this.#iterator ??= openRequests(this.#source);
+    this.#iterator ??= openRequests(this.#requestSource);
     reader.state = 'open';
     return {
-      next: () => this.#next(reader),
+      next: () => this.#readNextRequest(reader),
       return: async () => {
         reader.state = 'done';
-        if (reader === this.#reader && this.#isCommitted) this.close();
+        if (reader === this.#currentReader && this.#isCommitted) this.close();
         return DONE;
       },
     };
   }
 
-  #next(reader: Reader): Promise<IteratorResult<unknown>> {
+  #readNextRequest(reader: Reader): Promise<IteratorResult<unknown>> {
     const iterator = this.#iterator;
     if (iterator === undefined || reader.state === 'done') return Promise.resolve(DONE);
     if (reader.state === 'open') {

@@ -41,11 +41,11 @@ export class MethodRoute {
   readonly #tags: Tags | undefined;
   #cachedTimes: { readonly group: WorkerGroup; readonly times: CallTimes } | undefined;
   /**
-   * The cached owner of the call's key, valid for the list in `#owners`. It is cached because
-   * finding the owner takes one hash for each worker.
+   * The cached owner of the call's key, valid for the list in `#ownerCandidates`. It is cached
+   * because finding the owner takes one hash for each worker.
    */
-  #owner: LiveWorker | undefined;
-  #owners: readonly LiveWorker[] | undefined;
+  #keyOwner: LiveWorker | undefined;
+  #ownerCandidates: readonly LiveWorker[] | undefined;
 
   /**
    * Returns the route for a call. The route of the method's previous call is reused if possible.
@@ -58,12 +58,12 @@ export class MethodRoute {
         ? addressOf(call.options)
         : keyedAddress(call.method, call.request, call.options);
     if (address !== undefined) return new MethodRoute(context, call, address);
-    const previous = context.routes.get(call.method.name);
+    const cachedRoute = context.routes.get(call.method.name);
     const route =
-      previous instanceof MethodRoute && previous.#isReusableFor(call)
-        ? previous
+      cachedRoute instanceof MethodRoute && cachedRoute.#isReusableFor(call)
+        ? cachedRoute
         : new MethodRoute(context, call, undefined);
-    if (route !== previous) context.routes.set(call.method.name, route);
+    if (route !== cachedRoute) context.routes.set(call.method.name, route);
     if (route.pool.excludedLocal) context.registry.warnOfOwnService(route.capacity.service);
     return route;
   }
@@ -97,9 +97,10 @@ export class MethodRoute {
    * worker computed, so that the next attempt finds the right owner.
    */
   adoptKeyHash({ notTaken, metadata }: RpcError): void {
-    const hash = Number(metadata[KEY_HASH_KEY]);
-    if (notTaken && this.address?.kind === 'owner' && Number.isInteger(hash)) this.address = { ...this.address, hash };
-    this.#owners = undefined;
+    const keyHash = Number(metadata[KEY_HASH_KEY]);
+    if (notTaken && this.address?.kind === 'owner' && Number.isInteger(keyHash))
+      this.address = { ...this.address, hash: keyHash };
+    this.#ownerCandidates = undefined;
   }
 
   /** The workers that match the filter and have the service. */
@@ -119,9 +120,9 @@ export class MethodRoute {
   get target(): LiveWorker | undefined {
     if (this.address?.kind !== 'owner') return this.address && workerAt(this.pool, this.address);
     const { pool } = this;
-    if (this.#owners !== pool.owners) this.#owner = workerAt(pool, this.address);
-    this.#owners = pool.owners;
-    return this.#owner;
+    if (this.#ownerCandidates !== pool.owners) this.#keyOwner = workerAt(pool, this.address);
+    this.#ownerCandidates = pool.owners;
+    return this.#keyOwner;
   }
 
   /**
@@ -168,9 +169,9 @@ export class MethodRoute {
     const { connections } = this.context;
     // A broadcast call has no other worker to go to, and does not wait in the queue for a
     // reconnect. So it skips its worker only after a reconnect has failed too.
-    const unreachable = this.#isBroadcast ? connections.stillUnreachable : connections.unreachable;
-    const sets = listSets(unreachable, missing, this.pool.serviceWorkers.notServing);
-    return incompatible === undefined ? sets : [...sets, incompatible];
+    const unreachableWorkers = this.#isBroadcast ? connections.stillUnreachable : connections.unreachable;
+    const excludedSets = listSets(unreachableWorkers, missing, this.pool.serviceWorkers.notServing);
+    return incompatible === undefined ? excludedSets : [...excludedSets, incompatible];
   }
 
   /**
@@ -181,34 +182,37 @@ export class MethodRoute {
   missingForAttempt(now: number): NodeIds {
     // A broadcast call always tries its worker, because it cannot wait until the next probe is
     // allowed.
-    const missing = this.#isBroadcast ? NONE : this.stats.missing(now);
-    if (missing.size === 0 || this.hasWorker([missing])) return missing;
-    return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryProbe(now) ? NONE : missing;
+    const workersLackingMethod = this.#isBroadcast ? NO_NODE_IDS : this.stats.missing(now);
+    if (workersLackingMethod.size === 0 || this.hasWorker([workersLackingMethod])) return workersLackingMethod;
+    return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryProbe(now)
+      ? NO_NODE_IDS
+      : workersLackingMethod;
   }
 
   /**
    * Whether some worker could take the call if it had a free slot. This includes workers that were
    * declared failed but still have calls from this client, because their event loop may only be
-   * blocked.
+   * blocked. Such workers do not count for a broadcast, and for a call with a target they count
+   * only if the call names their node id.
    */
   hasBusyWorker(incompatible: NodeIds | undefined): boolean {
     const { registry } = this.context;
     if (this.hasWorker(this.unavailable(this.stats.lacking, incompatible))) return true;
     if (this.#isBroadcast) return false;
     const { address } = this;
-    const silent = registry.failedWorkersWithCalls(this.#pool);
-    if (address?.kind === 'node') return silent.some(({ nodeId }) => nodeId === address.nodeId);
-    return silent.length > 0 && this.target === undefined;
+    const failedBusyWorkers = registry.failedWorkersWithCalls(this.#pool);
+    if (address?.kind === 'node') return failedBusyWorkers.some(({ nodeId }) => nodeId === address.nodeId);
+    return failedBusyWorkers.length > 0 && this.target === undefined;
   }
 
   /**
    * Whether any worker is left that might decode a request which the `incompatible` workers could
    * not. An unreachable worker counts only if it is known to have a newer definition.
    */
-  hasPossibleDecoder(incompatible: NodeIds = NONE): boolean {
+  hasPossibleDecoder(incompatible: NodeIds = NO_NODE_IDS): boolean {
     const { lacking, newerWorkers } = this.stats;
-    const leftOut = new Set(this.context.connections.unreachableIds.filter((nodeId) => !newerWorkers.has(nodeId)));
-    return this.hasWorker([incompatible, lacking, leftOut]);
+    const leftOutIds = new Set(this.context.connections.unreachableIds.filter((nodeId) => !newerWorkers.has(nodeId)));
+    return this.hasWorker([incompatible, lacking, leftOutIds]);
   }
 
   /**
@@ -220,10 +224,14 @@ export class MethodRoute {
     if (!stats.mayBecomeAvailable) return undefined;
     if (target !== undefined) {
       if (!stats.lacking.has(target.nodeId)) return undefined;
-      const subject = this.address?.kind === 'owner' ? `The owner of the key, ${target.label},` : 'it';
-      return new RpcError('UNIMPLEMENTED', `${subject} lacks ${method.name}: check its name, or update the worker`, {
-        notTaken: true,
-      });
+      const messageSubject = this.address?.kind === 'owner' ? `The owner of the key, ${target.label},` : 'it';
+      return new RpcError(
+        'UNIMPLEMENTED',
+        `${messageSubject} lacks ${method.name}: check its name, or update the worker`,
+        {
+          notTaken: true,
+        },
+      );
     }
     if (
       this.address?.kind === 'node' ||
@@ -237,18 +245,21 @@ export class MethodRoute {
         ? undefined
         : new RpcError(stats.wasEverAccepted ? 'UNAVAILABLE' : 'UNIMPLEMENTED', message, { notTaken: true });
     }
-    const elsewhere = context.registry.findElsewhere(pool);
+    const elsewhereHint = context.registry.findElsewhere(pool);
     if (stats.wasEverAccepted) {
-      const advice = elsewhere ? `. ${elsewhere}` : ': check that its workers are running';
+      const advice = elsewhereHint ? `. ${elsewhereHint}` : ': check that its workers are running';
       return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more${advice}`, { notTaken: true });
     }
-    const similar = findSimilarService(this.capacity.service, announcedServices(context.registry.source.nodes()));
-    const check = similar
-      ? `: there is a service ${similar}`
+    const similarService = findSimilarService(
+      this.capacity.service,
+      announcedServices(context.registry.source.nodes()),
+    );
+    const nameHint = similarService
+      ? `: there is a service ${similarService}`
       : `, and that a worker registers its service within waitForWorkerMs (${context.waitForWorkerMs})`;
-    const advice = elsewhere ?? `Check its name${check}`;
+    const advice = elsewhereHint ?? `Check its name${nameHint}`;
     return new RpcError('UNIMPLEMENTED', `No worker has ${method.name}. ${advice}`, { notTaken: true });
   }
 }
 
-const NONE: NodeIds = new Set();
+const NO_NODE_IDS: NodeIds = new Set();

@@ -16,7 +16,7 @@ export interface Budgets {
  * cannot use up the retries of the others.
  */
 export class ServiceBudgets {
-  readonly #byService = new Map<string, Budgets>();
+  readonly #budgetsByService = new Map<string, Budgets>();
   readonly #isHedging: boolean;
 
   constructor({ hedging }: { readonly hedging: boolean }) {
@@ -24,20 +24,20 @@ export class ServiceBudgets {
   }
 
   of(service: string): Budgets {
-    let budgets = this.#byService.get(service);
+    let budgets = this.#budgetsByService.get(service);
     if (budgets === undefined) {
       budgets = {
         retries: new RetryBudget(),
         hedges: this.#isHedging ? new RetryBudget({ callsPerRetry: 20, reserve: 1 }) : undefined,
       };
-      this.#byService.set(service, budgets);
+      this.#budgetsByService.set(service, budgets);
     }
     return budgets;
   }
 
   /** Returns the number of remaining retries of the service that has the fewest left. */
   retriesLeft(now: number): number {
-    const left = [...this.#byService.values()].map(({ retries }) => retries.left(now));
-    return left.length > 0 ? Math.min(...left) : new RetryBudget().left(now);
+    const retriesPerService = [...this.#budgetsByService.values()].map(({ retries }) => retries.left(now));
+    return retriesPerService.length > 0 ? Math.min(...retriesPerService) : new RetryBudget().left(now);
   }
 }

@@ -27,13 +27,13 @@ export class ServiceCapacity {
   readonly serviceHash: number;
   readonly #context: CapacityContext;
   /** By node id. */
-  readonly #windows = new Map<string, WorkerWindow>();
-  readonly #full = new Set<string>();
+  readonly #windowsByWorker = new Map<string, WorkerWindow>();
+  readonly #fullWorkers = new Set<string>();
   /**
    * The number of waiting calls, by the node id of the only worker that they can go to, and then by
    * priority. The key `undefined` is for calls that can go to any worker.
    */
-  readonly #waiting = new Map<string | undefined, Map<number, number>>();
+  readonly #waitingCounts = new Map<string | undefined, Map<number, number>>();
   #queueKeys = new WeakMap<object, Map<string, QueueKey>>();
   #queueKeyCount = 0;
 
@@ -48,12 +48,12 @@ export class ServiceCapacity {
    * now.
    */
   get full(): NodeIds {
-    return this.#full;
+    return this.#fullWorkers;
   }
 
   /** Returns the number of calls in flight at each worker, for the node's statistics. */
   atWorkers(): CallsAtWorker[] {
-    return [...this.#windows].map(([nodeId, { inUse }]) => ({ name: this.service, nodeId, count: inUse }));
+    return [...this.#windowsByWorker].map(([nodeId, { inUse }]) => ({ name: this.service, nodeId, count: inUse }));
   }
 
   /**
@@ -65,7 +65,7 @@ export class ServiceCapacity {
     window.lowestPriority = window.inUse === 0 ? priority : Math.min(window.lowestPriority, priority);
     window.inUse++;
     window.isNewSlotUsed = true;
-    this.#update(window);
+    this.#updateWindow(window);
     return window;
   }
 
@@ -73,7 +73,7 @@ export class ServiceCapacity {
   end(window: WorkerWindow): void {
     window.inUse--;
     window.hasJustGrown = false;
-    this.#update(window);
+    this.#updateWindow(window);
   }
 
   /**
@@ -86,7 +86,7 @@ export class ServiceCapacity {
     window.max = window.inUse;
     window.isConnectionFull = retryAfterMs === undefined;
     window.retryAfterMs = retryAfterMs ?? window.retryAfterMs;
-    this.#update(window);
+    this.#updateWindow(window);
   }
 
   /**
@@ -95,11 +95,11 @@ export class ServiceCapacity {
    * caller. Returns a function to call once when the wait ends.
    */
   recordWaiting(priority: number, nodeId?: string): () => void {
-    const counts = this.#waiting.get(nodeId) ?? new Map<number, number>();
-    const count = counts.get(priority) ?? 0;
-    this.#waiting.set(nodeId, counts.set(priority, count + 1));
-    const windows = nodeId === undefined ? this.#windows.values() : [this.#windows.get(nodeId)];
-    for (const window of count === 0 ? windows : []) {
+    const countsByPriority = this.#waitingCounts.get(nodeId) ?? new Map<number, number>();
+    const waitingCount = countsByPriority.get(priority) ?? 0;
+    this.#waitingCounts.set(nodeId, countsByPriority.set(priority, waitingCount + 1));
+    const windows = nodeId === undefined ? this.#windowsByWorker.values() : [this.#windowsByWorker.get(nodeId)];
+    for (const window of waitingCount === 0 ? windows : []) {
       if (window === undefined) continue;
       // If a reservation with a lower priority is pending, withdraw it. The worker then gets a
       // call, refuses it, and receives a new reservation request with the higher priority.
@@ -107,13 +107,13 @@ export class ServiceCapacity {
       else if (!window.isReserving && this.#needsReservation(window)) void this.#reserveSlot(window);
     }
     return () => {
-      const left = (counts.get(priority) ?? 1) - 1;
-      if (left > 0) counts.set(priority, left);
-      else counts.delete(priority);
-      if (counts.size === 0) this.#waiting.delete(nodeId);
+      const stillWaitingCount = (countsByPriority.get(priority) ?? 1) - 1;
+      if (stillWaitingCount > 0) countsByPriority.set(priority, stillWaitingCount);
+      else countsByPriority.delete(priority);
+      if (countsByPriority.size === 0) this.#waitingCounts.delete(nodeId);
       // Each combination of workers that calls avoid gets its own queue key. Drop the keys when no
       // call is waiting and there are many, so that they do not accumulate.
-      if (this.#waiting.size > 0 || this.#queueKeyCount <= MAX_IDLE_QUEUE_KEYS) return;
+      if (this.#waitingCounts.size > 0 || this.#queueKeyCount <= MAX_IDLE_QUEUE_KEYS) return;
       this.#queueKeys = new WeakMap();
       this.#queueKeyCount = 0;
     };
@@ -124,14 +124,14 @@ export class ServiceCapacity {
    * Calls in flight are not affected.
    */
   retagged(worker: Worker): void {
-    const window = this.#windows.get(worker.nodeId);
+    const window = this.#windowsByWorker.get(worker.nodeId);
     const capacity = this.#capacityOf(worker);
     if (window === undefined) return;
     window.worker = worker;
     if (window.capacity === capacity) return;
     window.capacity = capacity;
     window.max = capacity;
-    this.#update(window);
+    this.#updateWindow(window);
   }
 
   /**
@@ -139,19 +139,19 @@ export class ServiceCapacity {
    * different `maxCalls`.
    */
   connected(nodeId: string): void {
-    const window = this.#windows.get(nodeId);
+    const window = this.#windowsByWorker.get(nodeId);
     if (window !== undefined) this.retagged(window.worker);
   }
 
   /** Discards the window of a worker that is gone or has restarted. */
   forget(nodeId: string): void {
-    this.#windows.delete(nodeId);
-    this.#full.delete(nodeId);
+    this.#windowsByWorker.delete(nodeId);
+    this.#fullWorkers.delete(nodeId);
   }
 
   close(): void {
-    this.#windows.clear();
-    this.#full.clear();
+    this.#windowsByWorker.clear();
+    this.#fullWorkers.clear();
   }
 
   /**
@@ -163,15 +163,15 @@ export class ServiceCapacity {
    * @param nodeId the only worker of the calls, if they have an address
    */
   queueKeyFor(pool: object, method: string, nodeId?: string): QueueKey {
-    const byMethod = this.#queueKeys.get(pool) ?? new Map<string, QueueKey>();
-    if (!byMethod.has(method)) this.#queueKeyCount++;
-    const key = byMethod.get(method) ?? { service: this.service, nodeId };
-    this.#queueKeys.set(pool, byMethod.set(method, key));
+    const keysByMethod = this.#queueKeys.get(pool) ?? new Map<string, QueueKey>();
+    if (!keysByMethod.has(method)) this.#queueKeyCount++;
+    const key = keysByMethod.get(method) ?? { service: this.service, nodeId };
+    this.#queueKeys.set(pool, keysByMethod.set(method, key));
     return key;
   }
 
   #windowOf(worker: Worker): WorkerWindow {
-    let window = this.#windows.get(worker.nodeId);
+    let window = this.#windowsByWorker.get(worker.nodeId);
     if (window === undefined) {
       const capacity = this.#capacityOf(worker);
       window = {
@@ -188,7 +188,7 @@ export class ServiceCapacity {
         isNewSlotUsed: false,
         isConnectionFull: false,
       };
-      this.#windows.set(worker.nodeId, window);
+      this.#windowsByWorker.set(worker.nodeId, window);
     }
     return window;
   }
@@ -197,14 +197,14 @@ export class ServiceCapacity {
     return Math.min(capacityOf(worker.tags, `capacity.${this.service}`), this.#context.connections.maxCalls(worker));
   }
 
-  #update(window: WorkerWindow): void {
+  #updateWindow(window: WorkerWindow): void {
     const { nodeId, capacity } = window.worker;
-    if (this.#full.size === 0 && window.inUse < Math.min(window.max, capacity)) return;
-    if (this.#windows.get(nodeId) !== window) return;
+    if (this.#fullWorkers.size === 0 && window.inUse < Math.min(window.max, capacity)) return;
+    if (this.#windowsByWorker.get(nodeId) !== window) return;
     if (window.inUse < window.max) {
-      if (this.#full.delete(nodeId)) this.#context.onCapacity(nodeId);
+      if (this.#fullWorkers.delete(nodeId)) this.#context.onCapacity(nodeId);
     } else {
-      this.#full.add(nodeId);
+      this.#fullWorkers.add(nodeId);
     }
     if (!window.isReserving && this.#needsReservation(window)) void this.#reserveSlot(window);
   }
@@ -224,7 +224,7 @@ export class ServiceCapacity {
 
   /** The priorities of the waiting calls that may go to the worker. */
   #prioritiesFor({ nodeId }: Worker): number[] {
-    return [...(this.#waiting.get(undefined)?.keys() ?? []), ...(this.#waiting.get(nodeId)?.keys() ?? [])];
+    return [...(this.#waitingCounts.get(undefined)?.keys() ?? []), ...(this.#waitingCounts.get(nodeId)?.keys() ?? [])];
   }
 
   async #reserveSlot(window: WorkerWindow): Promise<void> {
@@ -234,77 +234,81 @@ export class ServiceCapacity {
     // immediately, and a reservation at the same moment would cause many refusals.
     if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull)
       await waitFor(undefined, { clock, ms: RESERVATION_DELAY_MS });
-    if (this.#windows.get(window.worker.nodeId) !== window) return;
+    if (this.#windowsByWorker.get(window.worker.nodeId) !== window) return;
     // If the connection is at `maxCalls`, a reservation request would itself occupy the slot that
     // it asks for. So skip the request, and simply allow one more call.
-    if (window.isConnectionFull) return this.#grow(window, window.max + 1);
+    if (window.isConnectionFull) return this.#growWindow(window, window.max + 1);
     // Include the priority of the call that was just refused, because that call is not back in the
     // queue yet.
     let priority = window.refusedPriority;
-    for (const waiting of this.#prioritiesFor(window.worker)) priority = Math.max(priority ?? waiting, waiting);
+    for (const waitingPriority of this.#prioritiesFor(window.worker))
+      priority = Math.max(priority ?? waitingPriority, waitingPriority);
     const request = { priority: priority ?? 0, withdrawal: new AbortController() };
     window.request = request;
     window.refusedPriority = undefined;
     const onCapacity = (): void => {
       window.request = undefined;
-      this.workersWithoutReservation = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
-      this.#grow(window, Math.ceil(WINDOW_GROWTH * window.inUse) + 1);
+      this.workersWithoutReservation = {
+        size: this.#windowsByWorker.size,
+        has: (nodeId) => nodeId !== window.worker.nodeId,
+      };
+      this.#growWindow(window, Math.ceil(WINDOW_GROWTH_FACTOR * window.inUse) + 1);
       this.workersWithoutReservation = undefined;
     };
-    const isUsed = (): boolean => window.isNewSlotUsed && window.inUse > 0;
+    const isSlotUsed = (): boolean => window.isNewSlotUsed && window.inUse > 0;
     await connections.awaitCapacity(window.worker, {
       ...request,
       service: this.service,
       retryAfterMs: window.retryAfterMs,
       onCapacity,
-      isUsed,
+      isUsed: isSlotUsed,
     });
   }
 
-  #grow(window: WorkerWindow, max: number): void {
+  #growWindow(window: WorkerWindow, max: number): void {
     window.max = Math.min(max, window.capacity);
     window.isReserving = false;
     window.hasJustGrown = true;
     window.isNewSlotUsed = false;
     window.isConnectionFull = false;
-    this.#update(window);
+    this.#updateWindow(window);
   }
 }
 
 /** The {@link ServiceCapacity} of each service that a client calls. */
 export class ServiceCapacities {
   readonly #context: CapacityContext;
-  readonly #byService = new Map<string, ServiceCapacity>();
-  readonly #byMethod = new Map<string, ServiceCapacity>();
+  readonly #capacityByService = new Map<string, ServiceCapacity>();
+  readonly #capacityByMethod = new Map<string, ServiceCapacity>();
 
   constructor(context: CapacityContext) {
     this.#context = context;
   }
 
   of(method: string): ServiceCapacity {
-    let capacity = this.#byMethod.get(method);
+    let capacity = this.#capacityByMethod.get(method);
     if (capacity === undefined) {
       const service = serviceOf(method);
-      capacity = this.#byService.get(service) ?? new ServiceCapacity(service, this.#context);
-      this.#byService.set(service, capacity);
-      this.#byMethod.set(method, capacity);
+      capacity = this.#capacityByService.get(service) ?? new ServiceCapacity(service, this.#context);
+      this.#capacityByService.set(service, capacity);
+      this.#capacityByMethod.set(method, capacity);
     }
     return capacity;
   }
 
   /** Returns the number of calls in flight by service and worker, for the node's statistics. */
   atWorkers(): CallsAtWorker[] {
-    return [...this.#byService.values()].flatMap((capacity) => capacity.atWorkers());
+    return [...this.#capacityByService.values()].flatMap((capacity) => capacity.atWorkers());
   }
 
   /** Discards all windows, which stops further reservation requests to the workers. */
   close(): void {
-    for (const capacity of this.#byService.values()) capacity.close();
+    for (const capacity of this.#capacityByService.values()) capacity.close();
   }
 
   /** Updates a worker's windows for all services after its tags have changed. */
   retagged(worker: Worker): void {
-    for (const capacity of this.#byService.values()) capacity.retagged(worker);
+    for (const capacity of this.#capacityByService.values()) capacity.retagged(worker);
   }
 
   /**
@@ -312,12 +316,12 @@ export class ServiceCapacities {
    * different `maxCalls`.
    */
   connected(nodeId: string): void {
-    for (const capacity of this.#byService.values()) capacity.connected(nodeId);
+    for (const capacity of this.#capacityByService.values()) capacity.connected(nodeId);
   }
 
   /** Discards the windows of a worker that is gone or has restarted. */
   forget(nodeId: string): void {
-    for (const capacity of this.#byService.values()) capacity.forget(nodeId);
+    for (const capacity of this.#capacityByService.values()) capacity.forget(nodeId);
   }
 }
 
@@ -363,4 +367,4 @@ const RESERVATION_DELAY_MS = 25;
  * Each time a worker reports a free slot, its window grows to this multiple of its calls in flight,
  * plus one.
  */
-const WINDOW_GROWTH = 1.25;
+const WINDOW_GROWTH_FACTOR = 1.25;

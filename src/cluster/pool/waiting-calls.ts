@@ -16,14 +16,14 @@ import type { Wait } from './routing/learned-limit.ts';
  */
 export class WaitingCalls implements EntryHost {
   readonly clock: Clock;
-  readonly #limit: number;
+  readonly #maxWaitingCalls: number;
   /** The queues that currently have waiting calls. */
   readonly #queues = new Map<QueueKey, CallQueue>();
   /**
    * The same queues, indexed by the only worker that their calls can go to. When a slot becomes
    * free, the queues for other workers can then be skipped.
    */
-  readonly #byWorker = new Map<string | undefined, Set<CallQueue>>();
+  readonly #queuesByWorker = new Map<string | undefined, Set<CallQueue>>();
   /**
    * All queues, including empty ones, which are kept because they remember the wait limit that they
    * learned during an overload.
@@ -31,10 +31,10 @@ export class WaitingCalls implements EntryHost {
   readonly #allQueues = new WeakMap<QueueKey, FairQueue<QueueEntry>>();
   /** One function for each call that is pausing between two attempts. Calling it ends the pause. */
   readonly #pauseResolvers = new Set<() => void>();
-  #size = 0;
+  #waitingCount = 0;
   #serveCounter = 0;
   #isClosed = false;
-  #recheck: ScheduledTask | undefined;
+  #recheckTimer: ScheduledTask | undefined;
   /**
    * Whether the workers have changed since the last periodic check, so that some waiting calls may
    * now belong in a different queue.
@@ -44,16 +44,16 @@ export class WaitingCalls implements EntryHost {
    * The moving average of the time between two dequeued calls, used to compute `retryAfterMs` for
    * calls that are shed.
    */
-  #intervalMs = 100;
+  #meanServeIntervalMs = 100;
   #lastServedAt = 0;
 
   constructor(clock: Clock, limit: number) {
     this.clock = clock;
-    this.#limit = limit;
+    this.#maxWaitingCalls = limit;
   }
 
   get size(): number {
-    return this.#size;
+    return this.#waitingCount;
   }
 
   /**
@@ -61,7 +61,7 @@ export class WaitingCalls implements EntryHost {
    * is the case if other calls are waiting for the same workers, or if the client is closed.
    */
   mustQueue(call: Pick<WaitingCall<unknown>, 'queueKey'>): boolean {
-    return this.#isClosed || (this.#size > 0 && this.#queues.has(call.queueKey()));
+    return this.#isClosed || (this.#waitingCount > 0 && this.#queues.has(call.queueKey()));
   }
 
   /**
@@ -74,14 +74,14 @@ export class WaitingCalls implements EntryHost {
     if (this.#isClosed) return Promise.reject(closedError());
     const key = call.queueKey();
     const entry = new QueueEntry(call, limit, this);
-    if (call.isFollowUp && this.#size < this.#limit)
+    if (call.isFollowUp && this.#waitingCount < this.#maxWaitingCalls)
       entry.isRequeued ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
-    const queue = this.#add(entry, key);
+    const queue = this.#addEntry(entry, key);
     // Shed a call if too many are waiting. A requeued call was admitted before, so it causes no
     // shedding. If the new call is already aborted or out of time, shed that call rather than
     // displace another.
-    if (this.#size > this.#limit && !call.isRequeued)
-      this.#shed(limit.signal?.aborted || limit.ms <= 0 ? entry : this.#leastImportant(queue, call));
+    if (this.#waitingCount > this.#maxWaitingCalls && !call.isRequeued)
+      this.#shedEntry(limit.signal?.aborted || limit.ms <= 0 ? entry : this.#leastImportantEntry(queue, call));
     this.#scheduleRecheck();
     return entry.outcome;
   }
@@ -100,16 +100,16 @@ export class WaitingCalls implements EntryHost {
    */
   async pause(ms: number, signal: AnySignal | undefined): Promise<void> {
     if (this.#isClosed) throw closedError();
-    const closed = new Deferred<void>();
-    this.#pauseResolvers.add(closed.resolve);
-    await waitFor(closed.promise, { clock: this.clock, ms, signal });
-    this.#pauseResolvers.delete(closed.resolve);
+    const whenClosed = new Deferred<void>();
+    this.#pauseResolvers.add(whenClosed.resolve);
+    await waitFor(whenClosed.promise, { clock: this.clock, ms, signal });
+    this.#pauseResolvers.delete(whenClosed.resolve);
     if (this.#isClosed) throw closedError();
   }
 
   /** Tries the waiting calls again after workers have joined, left or changed their tags. */
   workersChanged(): void {
-    this.#haveWorkersChanged = this.#size > 0;
+    this.#haveWorkersChanged = this.#waitingCount > 0;
     this.dispatch();
   }
 
@@ -118,47 +118,50 @@ export class WaitingCalls implements EntryHost {
    * Pass `nodeId` if only that worker has gained capacity.
    */
   dispatch(nodeId?: string): void {
-    if (this.#size === 0) return;
+    if (this.#waitingCount === 0) return;
     const queues =
       nodeId === undefined
         ? [...this.#queues.values()]
-        : [...(this.#byWorker.get(undefined) ?? []), ...(this.#byWorker.get(nodeId) ?? [])];
+        : [...(this.#queuesByWorker.get(undefined) ?? []), ...(this.#queuesByWorker.get(nodeId) ?? [])];
     const queuesToServe = new Set(queues.sort((one, other) => one.lastServed - other.lastServed));
     for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; )
-      priority = this.#dispatchAt(priority, queuesToServe);
+      priority = this.#dispatchAtPriority(priority, queuesToServe);
   }
 
   /**
    * Serves the queues whose first call has at least this priority, round-robin. Returns the highest
    * priority below it that is waiting, if any.
    */
-  #dispatchAt(priority: number, queuesToServe: Set<CallQueue>): number | undefined {
-    let lower: number | undefined;
+  #dispatchAtPriority(priority: number, queuesToServe: Set<CallQueue>): number | undefined {
+    let nextLowerPriority: number | undefined;
     for (const queue of queuesToServe) {
-      const own = queue.calls.priority;
-      if (own === undefined) continue;
-      if (own < priority) lower = Math.max(lower ?? own, own);
+      const queuePriority = queue.calls.priority;
+      if (queuePriority === undefined) continue;
+      if (queuePriority < priority) nextLowerPriority = Math.max(nextLowerPriority ?? queuePriority, queuePriority);
       else this.#dispatchFrom(queue, queuesToServe);
     }
-    return lower;
+    return nextLowerPriority;
   }
 
   #dispatchFrom(queue: CallQueue, queuesToServe: Set<CallQueue>): void {
     const now = this.clock.now();
-    const first = queue.calls.peek(now) as QueueEntry;
+    const firstEntry = queue.calls.peek(now) as QueueEntry;
     const mayWait =
-      first.overtakenCount < (first.call.maxOvertakes ?? 0) && first.call.isAffinityTargetFull?.() === true;
-    const other = mayWait ? queue.calls.findNext(({ call }) => !call.isAffinityTargetFull?.(), LOOK_AHEAD) : undefined;
-    const entry = other?.tryBegin() ? other : first;
+      firstEntry.overtakenCount < (firstEntry.call.maxOvertakes ?? 0) &&
+      firstEntry.call.isAffinityTargetFull?.() === true;
+    const overtakingEntry = mayWait
+      ? queue.calls.findNext(({ call }) => !call.isAffinityTargetFull?.(), MAX_LOOK_AHEAD_CALLS)
+      : undefined;
+    const entry = overtakingEntry?.tryBegin() ? overtakingEntry : firstEntry;
     queuesToServe.delete(queue);
-    if (entry !== first) first.overtakenCount++;
-    if (entry !== first || first.tryBegin()) {
-      this.#leave(entry, 'take');
+    if (entry !== firstEntry) firstEntry.overtakenCount++;
+    if (entry !== firstEntry || firstEntry.tryBegin()) {
+      this.#removeEntry(entry, 'take');
       this.#recordServed(now);
     } else {
-      const moved = this.#move(first);
-      if (moved === undefined) return;
-      queuesToServe.add(moved);
+      const newQueue = this.#moveToCurrentQueue(firstEntry);
+      if (newQueue === undefined) return;
+      queuesToServe.add(newQueue);
     }
     // Move this queue to the end of the round-robin, so that the other queues are served before it
     // is served again.
@@ -170,73 +173,74 @@ export class WaitingCalls implements EntryHost {
    * Moves a call to another queue if the set of workers that it waits for has changed. Returns the
    * new queue, or undefined if the call stays.
    */
-  #move(entry: QueueEntry): CallQueue | undefined {
+  #moveToCurrentQueue(entry: QueueEntry): CallQueue | undefined {
     const key = entry.call.queueKey();
     if (key === entry.key || entry.key === undefined) return undefined;
     this.remove(entry);
-    return this.#add(entry, key);
+    return this.#addEntry(entry, key);
   }
 
-  #add(entry: QueueEntry, key: QueueKey): CallQueue {
+  #addEntry(entry: QueueEntry, key: QueueKey): CallQueue {
     let queue = this.#queues.get(key);
     if (queue === undefined) {
       queue = { key, calls: this.#allQueues.get(key) ?? new FairQueue(), lastServed: ++this.#serveCounter };
       this.#allQueues.set(key, queue.calls);
       this.#queues.set(key, queue);
-      this.#byWorker.set(key.nodeId, (this.#byWorker.get(key.nodeId) ?? new Set<CallQueue>()).add(queue));
+      this.#queuesByWorker.set(key.nodeId, (this.#queuesByWorker.get(key.nodeId) ?? new Set<CallQueue>()).add(queue));
     }
     queue.calls.add(entry);
     entry.key = key;
-    this.#size++;
+    this.#waitingCount++;
     return queue;
   }
 
   remove(entry: QueueEntry): void {
-    this.#leave(entry, 'remove');
+    this.#removeEntry(entry, 'remove');
   }
 
-  #leave(entry: QueueEntry, how: 'take' | 'remove'): void {
+  #removeEntry(entry: QueueEntry, how: 'take' | 'remove'): void {
     const queue = entry.key && this.#queues.get(entry.key);
     if (queue === undefined) return;
     const { key, calls } = queue;
     calls[how](entry);
     entry.key = undefined;
-    this.#size--;
+    this.#waitingCount--;
     if (calls.size > 0) return;
     this.#queues.delete(key);
-    const ofWorker = this.#byWorker.get(key.nodeId);
-    if (ofWorker?.delete(queue) && ofWorker.size === 0) this.#byWorker.delete(key.nodeId);
+    const workerQueues = this.#queuesByWorker.get(key.nodeId);
+    if (workerQueues?.delete(queue) && workerQueues.size === 0) this.#queuesByWorker.delete(key.nodeId);
   }
 
-  get #entries(): QueueEntry[] {
+  get #allEntries(): QueueEntry[] {
     return [...this.#queues.values()].flatMap(({ calls }) => calls.toArray());
   }
 
   #scheduleRecheck(): void {
-    if (this.#recheck !== undefined || this.#size === 0 || this.#isClosed) return;
+    if (this.#recheckTimer !== undefined || this.#waitingCount === 0 || this.#isClosed) return;
     const recheck = (): void => {
-      this.#recheck = undefined;
+      this.#recheckTimer = undefined;
       this.#scheduleRecheck();
-      if (this.#haveWorkersChanged) for (const entry of this.#entries) this.#move(entry);
+      if (this.#haveWorkersChanged) for (const entry of this.#allEntries) this.#moveToCurrentQueue(entry);
       this.#haveWorkersChanged = false;
       this.dispatch();
     };
-    this.#recheck = this.clock.schedule(RECHECK_MS, recheck, { unref: true });
+    this.#recheckTimer = this.clock.schedule(RECHECK_INTERVAL_MS, recheck, { unref: true });
   }
 
   /** Fails all waiting calls, and all calls that try to wait later, with `CANCELLED`. */
   close(): void {
     this.#isClosed = true;
-    this.#recheck?.cancel();
-    for (const end of this.#pauseResolvers) end();
-    for (const entry of this.#entries) {
+    this.#recheckTimer?.cancel();
+    for (const endPause of this.#pauseResolvers) endPause();
+    for (const entry of this.#allEntries) {
       this.remove(entry);
       entry.end({ error: closedError() });
     }
   }
 
   #recordServed(now: number): void {
-    this.#intervalMs += 0.1 * (Math.min(now - this.#lastServedAt, MAX_RETRY_AFTER_MS) - this.#intervalMs);
+    this.#meanServeIntervalMs +=
+      0.1 * (Math.min(now - this.#lastServedAt, MAX_RETRY_AFTER_MS) - this.#meanServeIntervalMs);
     this.#lastServedAt = now;
   }
 
@@ -246,32 +250,32 @@ export class WaitingCalls implements EntryHost {
    * queue, the largest tenant, and that tenant's newest call. Ties go against the added call. A
    * call with a higher priority than the added one is shed only if it has no worker to wait for.
    */
-  #leastImportant(own: CallQueue, added: QueueItem): QueueEntry {
-    const sizes = new Map<string, number>();
+  #leastImportantEntry(own: CallQueue, added: QueueItem): QueueEntry {
+    const backlogByService = new Map<string, number>();
     for (const { key, calls } of this.#queues.values())
-      sizes.set(key.service, (sizes.get(key.service) ?? 0) + calls.size);
-    const backlog = ({ key }: CallQueue): number => sizes.get(key.service) ?? 0;
-    let worst = own;
+      backlogByService.set(key.service, (backlogByService.get(key.service) ?? 0) + calls.size);
+    const backlogOf = ({ key }: CallQueue): number => backlogByService.get(key.service) ?? 0;
+    let queueToShed = own;
     for (const queue of this.#queues.values()) {
       const { lowestPriority, size } = queue.calls;
       if (lowestPriority === undefined) continue;
       if (lowestPriority > added.priority && queue.calls.leastImportant(added.tenant)?.call.wait?.hasBusyWorker)
         continue;
-      const order =
-        backlog(queue) - backlog(worst) ||
-        (worst.calls.lowestPriority as number) - lowestPriority ||
-        size - worst.calls.size;
-      if (order > 0) worst = queue;
+      const shedOrder =
+        backlogOf(queue) - backlogOf(queueToShed) ||
+        (queueToShed.calls.lowestPriority as number) - lowestPriority ||
+        size - queueToShed.calls.size;
+      if (shedOrder > 0) queueToShed = queue;
     }
-    return worst.calls.leastImportant(added.tenant) as QueueEntry;
+    return queueToShed.calls.leastImportant(added.tenant) as QueueEntry;
   }
 
-  #shed(entry: QueueEntry): void {
+  #shedEntry(entry: QueueEntry): void {
     this.remove(entry);
     const retryAfterMs = Math.round(
-      Math.min(Math.max(this.#size * this.#intervalMs, MIN_RETRY_AFTER_MS), MAX_RETRY_AFTER_MS),
+      Math.min(Math.max(this.#waitingCount * this.#meanServeIntervalMs, MIN_RETRY_AFTER_MS), MAX_RETRY_AFTER_MS),
     );
-    const message = `All workers are busy and ${this.#size} calls wait already, which is the limit (maxWaitingCalls). Retry in ${retryAfterMs} ms`;
+    const message = `All workers are busy and ${this.#waitingCount} calls wait already, which is the limit (maxWaitingCalls). Retry in ${retryAfterMs} ms`;
     entry.end({ error: new RpcError('RESOURCE_EXHAUSTED', message, { notTaken: true, retryAfterMs }) });
   }
 }
@@ -290,7 +294,7 @@ function closedError(): RpcError {
   return new RpcError('CANCELLED', 'The cluster client is closed');
 }
 
-const LOOK_AHEAD = 256;
-const RECHECK_MS = 100;
+const MAX_LOOK_AHEAD_CALLS = 256;
+const RECHECK_INTERVAL_MS = 100;
 const MIN_RETRY_AFTER_MS = 100;
 const MAX_RETRY_AFTER_MS = 30_000;

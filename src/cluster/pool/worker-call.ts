@@ -65,30 +65,30 @@ export function attemptFields({ attempts }: RpcError): LogFields {
 class ResponseOutcomeHandler implements OutcomeHandler<unknown, unknown> {
   observation: CallObservation | undefined = undefined;
   readonly #context: ClientContext;
-  readonly #method: string;
+  readonly #methodName: string;
   readonly #releaseRequests: (() => void) | undefined;
 
   constructor(context: ClientContext, method: string, releaseRequests: (() => void) | undefined) {
     this.#context = context;
-    this.#method = method;
+    this.#methodName = method;
     this.#releaseRequests = releaseRequests;
   }
 
   succeeded({ attempt, response, at }: Success<unknown>): unknown {
     attempt.succeed(at);
     this.observation?.end(undefined, { worker: attempt.worker.label, attempts: attempt.owner.attemptCount });
-    this.#end();
+    this.#endCall();
     return response;
   }
 
   failed(thrown: unknown): never {
-    const error = propagatedError(thrown, this.#method);
+    const error = propagatedError(thrown, this.#methodName);
     this.observation?.end(error, attemptFields(error));
-    this.#end();
+    this.#endCall();
     throw error;
   }
 
-  #end(): void {
+  #endCall(): void {
     this.#releaseRequests?.();
     this.#context.ownCalls.endUnary();
   }

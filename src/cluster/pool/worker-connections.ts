@@ -59,9 +59,9 @@ export class WorkerConnections {
    */
   readonly direct: Map<string, WorkerClient> = new Map();
   readonly #host: PoolHost;
-  readonly #pool: ConnectionPool;
-  readonly #unreachable = new Map<string, Worker>();
-  readonly #stillUnreachable = new Set<string>();
+  readonly #connectionPool: ConnectionPool;
+  readonly #unreachableWorkers = new Map<string, Worker>();
+  readonly #stillUnreachableIds = new Set<string>();
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
   /**
@@ -78,25 +78,27 @@ export class WorkerConnections {
     this.#refusalLogThrottle = new LogThrottle(host.runtime.clock);
     this.#refreshThrottle = new LogThrottle(host.runtime.clock, 1_000);
     this.#onReachable = onReachable;
-    this.#pool = new ConnectionPool({
+    this.#connectionPool = new ConnectionPool({
       ...host.dialOptions(connection),
       runtime: host.runtime,
       idleMs,
       onConnected: ({ nodeId = '' }) => onConnected(nodeId),
     });
-    this.#unsubscribe = host.onExpulsion((nodeId) => this.#pool.expel(nodeId));
+    this.#unsubscribe = host.onExpulsion((nodeId) => this.#connectionPool.expel(nodeId));
   }
 
   /**
    * Returns the client for a worker. Do not close the client, because the connection pool owns it.
    */
   client(worker: Worker, now?: number): WorkerClient {
-    return (this.direct.size === 0 ? undefined : this.direct.get(worker.nodeId)) ?? this.#pool.client(worker, now);
+    return (
+      (this.direct.size === 0 ? undefined : this.direct.get(worker.nodeId)) ?? this.#connectionPool.client(worker, now)
+    );
   }
 
   /** Whether there is a connection to the worker right now. */
   isOpen(worker: Worker): boolean {
-    return this.#pool.isOpen(worker) || this.direct.has(worker.nodeId);
+    return this.#connectionPool.isOpen(worker) || this.direct.has(worker.nodeId);
   }
 
   /**
@@ -104,7 +106,7 @@ export class WorkerConnections {
    * announced its limit, returns the default limit of servers.
    */
   maxCalls(worker: Worker): number {
-    return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
+    return this.#connectionPool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
   }
 
   /**
@@ -141,7 +143,7 @@ export class WorkerConnections {
 
   /** Workers that cannot be reached, by node id. */
   get unreachable(): NodeIds {
-    return this.#unreachable;
+    return this.#unreachableWorkers;
   }
 
   /**
@@ -149,12 +151,12 @@ export class WorkerConnections {
    * may only have needed longer to connect than a call's timeout allowed.
    */
   get stillUnreachable(): NodeIds {
-    return this.#stillUnreachable;
+    return this.#stillUnreachableIds;
   }
 
   /** The node ids of the unreachable workers, as a list. */
   get unreachableIds(): readonly string[] {
-    return [...this.#unreachable.keys()];
+    return [...this.#unreachableWorkers.keys()];
   }
 
   /**
@@ -163,8 +165,8 @@ export class WorkerConnections {
    */
   markUnreachable(worker: Worker, error: RpcError): boolean {
     const { nodeId, label, address } = worker;
-    if (this.#unreachable.has(nodeId) || this.#isClosed) return false;
-    this.#unreachable.set(nodeId, worker);
+    if (this.#unreachableWorkers.has(nodeId) || this.#isClosed) return false;
+    this.#unreachableWorkers.set(nodeId, worker);
     this.#host.runtime.logger.info('a worker cannot be reached and gets no calls for now', {
       worker: label,
       address,
@@ -182,18 +184,18 @@ export class WorkerConnections {
   async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
     const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
     const { clock } = this.#host.runtime;
-    const reserved = new Deferred<void>();
+    const slotReserved = new Deferred<void>();
     const reservationAbort = this.#reservationAborts.get(worker.nodeId) ?? new AbortController();
     this.#reservationAborts.set(worker.nodeId, reservationAbort);
     const removeAbortListener = onAbort(reservationAbort.signal, () => withdrawal.abort());
     const { signal } = withdrawal;
-    const client = this.#pool.client(worker);
-    const metadata = this.#host.credentials?.(this.#pool.peer(worker));
-    const options = { signal, priority, onResponseMetadata: () => reserved.resolve() };
-    const offer = metadata
+    const client = this.#connectionPool.client(worker);
+    const metadata = this.#host.credentials?.(this.#connectionPool.peer(worker));
+    const options = { signal, priority, onResponseMetadata: () => slotReserved.resolve() };
+    const reservationStream = metadata
       ? client.streamUnintercepted(slotReservationMethod, service, { ...options, metadata })
       : client.stream(outsideSlotReservationMethod, service, options);
-    await Promise.race([reserved.promise, offer.next()]).catch((thrown: unknown) => {
+    await Promise.race([slotReserved.promise, reservationStream.next()]).catch((thrown: unknown) => {
       if (metadata === undefined) this.#warnOfRefusal(worker, RpcError.from(thrown));
       return waitFor(undefined, { clock, ms: retryAfterMs, signal });
     });
@@ -203,10 +205,10 @@ export class WorkerConnections {
     // reservation stream. Otherwise release the slot now, so that another caller can use it.
     if (isUsed())
       await waitFor(
-        offer.next().catch(() => undefined),
+        reservationStream.next().catch(() => undefined),
         { clock, ms: SLOT_RESERVATION_MS },
       );
-    await offer.return?.().catch(() => undefined);
+    await reservationStream.return?.().catch(() => undefined);
     removeAbortListener();
   }
 
@@ -230,11 +232,11 @@ export class WorkerConnections {
    * but no new calls use the connection.
    */
   retire(worker: Worker): void {
-    this.#unreachable.delete(worker.nodeId);
-    this.#stillUnreachable.delete(worker.nodeId);
+    this.#unreachableWorkers.delete(worker.nodeId);
+    this.#stillUnreachableIds.delete(worker.nodeId);
     this.#reservationAborts.get(worker.nodeId)?.abort();
     this.#reservationAborts.delete(worker.nodeId);
-    this.#pool.retire(worker);
+    this.#connectionPool.retire(worker);
   }
 
   /**
@@ -254,36 +256,36 @@ export class WorkerConnections {
     this.#isClosed = true;
     for (const reservationAbort of this.#reservationAborts.values()) reservationAbort.abort();
     this.#unsubscribe();
-    this.#unreachable.clear();
-    this.#pool.close();
+    this.#unreachableWorkers.clear();
+    this.#connectionPool.close();
   }
 
   async #reconnect(worker: Worker): Promise<void> {
     const { nodeId, label, address } = worker;
     const { clock, random, logger } = this.#host.runtime;
-    const needsReconnect = (): boolean => this.#unreachable.get(nodeId) === worker;
+    const needsReconnect = (): boolean => this.#unreachableWorkers.get(nodeId) === worker;
     for (let attempt = 1; needsReconnect(); attempt++) {
       if (this.#host.quiet !== undefined) await this.#host.quiet;
       if (!needsReconnect()) return;
       try {
         // Use a longer timeout than calls do. A handshake takes several iterations of the worker's
         // event loop, and each iteration is long when the worker is busy.
-        await this.#pool.client(worker).connectWithLongerTimeout(TIMEOUT_FACTOR);
+        await this.#connectionPool.client(worker).connectWithLongerTimeout(CONNECT_TIMEOUT_FACTOR);
         if (!needsReconnect()) return;
-        this.#unreachable.delete(nodeId);
-        this.#stillUnreachable.delete(nodeId);
+        this.#unreachableWorkers.delete(nodeId);
+        this.#stillUnreachableIds.delete(nodeId);
         logger.info('a worker can be reached again', { worker: label, address });
         return this.#onReachable();
       } catch (error) {
-        if (needsReconnect()) this.#stillUnreachable.add(nodeId);
+        if (needsReconnect()) this.#stillUnreachableIds.add(nodeId);
         logger.debug('a worker still cannot be reached', {
           worker: label,
           address,
           reason: RpcError.from(error).message,
         });
-        const pause = new Deferred<void>();
-        clock.schedule(backoffMs(attempt, RECONNECT_BACKOFF, random), pause.resolve, { unref: true });
-        await pause.promise;
+        const backoffPause = new Deferred<void>();
+        clock.schedule(backoffMs(attempt, RECONNECT_BACKOFF, random), backoffPause.resolve, { unref: true });
+        await backoffPause.promise;
       }
     }
   }
@@ -295,4 +297,4 @@ const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_00
  * The factor by which background reconnects multiply `connectTimeoutMs`. The result is 10 s by
  * default, which is as long as a server waits for a handshake.
  */
-const TIMEOUT_FACTOR = 5;
+const CONNECT_TIMEOUT_FACTOR = 5;

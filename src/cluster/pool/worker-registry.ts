@@ -34,7 +34,7 @@ import {
   type WorkerEvent,
 } from './routing/worker.ts';
 import type { NodeIds } from './routing/worker-health.ts';
-import { listSets, NO_SETS, WorkerHealth } from './routing/worker-health.ts';
+import { listSets, NO_NODE_ID_SETS, WorkerHealth } from './routing/worker-health.ts';
 import { type CallToken, WorkerLoads } from './routing/worker-loads.ts';
 
 /** The settings of a {@link WorkerRegistry}. All are optional. */
@@ -77,7 +77,7 @@ export interface SelectOptions {
 }
 
 /** The inputs, other than load, to the choice among free workers. */
-interface ChoiceOptions {
+interface WorkerChoiceOptions {
   readonly affinity?: Affinity | undefined;
   /** The error rates of the method that is called. */
   readonly errorRates?: ErrorRates;
@@ -109,7 +109,7 @@ export class WorkerRegistry {
   readonly #workerFilter: TagFilter;
   readonly #includeLocal: boolean | undefined;
   readonly #zone: string | undefined;
-  readonly #preferred: CandidatePool | undefined;
+  readonly #preferredPool: CandidatePool | undefined;
   readonly #workers = new WorkerTable();
   readonly #onFilterFailure = ({ filter, nodeId, error }: FilterFailure): void =>
     this.warn('a filter threw for a node, which counts as not matching', error, {
@@ -117,7 +117,7 @@ export class WorkerRegistry {
       node: nodeId,
     });
   readonly #pools = new CandidatePools(this.#workers, this.#onFilterFailure);
-  readonly #anyPool = this.#pools.poolFor(ANY_TAGS);
+  readonly #unfilteredPool = this.#pools.poolFor(ANY_TAGS);
   #acquiringService: number | undefined;
   readonly #loads = new WorkerLoads();
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
@@ -126,16 +126,16 @@ export class WorkerRegistry {
    * The processes that are no longer workers but are still finishing their calls, because they have
    * left gracefully or changed their tags. The key is the node id.
    */
-  readonly #departed = new Map<string, { readonly epoch: number; hasLeft: boolean }>();
+  readonly #departedWorkers = new Map<string, { readonly epoch: number; hasLeft: boolean }>();
   /**
    * The workers that were declared failed while they had calls from this process, by node id. Such
    * a worker may be alive, with its event loop blocked by a long computation.
    */
   readonly #failedWithCalls = new Map<string, Worker>();
   /** The ids of the workers from {@link putDirect}. */
-  readonly #direct = new Set<string>();
+  readonly #directWorkerIds = new Set<string>();
   /** When each warning was last logged. */
-  readonly #warnedAt = new Map<string, number>();
+  readonly #lastWarningTimes = new Map<string, number>();
   /** The services for which {@link warnOfOwnService} has logged. */
   readonly #warnedServices = new Set<string>();
 
@@ -159,7 +159,7 @@ export class WorkerRegistry {
     this.#usesErrorRates = typeof strategy === 'string' && this.#strategy.usesLoad === true;
     this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
     this.#includeLocal = options.includeLocal;
-    this.#preferred =
+    this.#preferredPool =
       options.prefer === undefined ? undefined : this.#pools.create(parseTagFilter(options.prefer, 'prefer'));
     this.#zone = options.zone;
     const wantedLoads = (now: number): readonly string[] =>
@@ -185,7 +185,7 @@ export class WorkerRegistry {
 
   /** Reloads all nodes from the source. @internal */
   refresh(): void {
-    this.#reset(this.source.nodes());
+    this.#resetWorkers(this.source.nodes());
   }
 
   /**
@@ -194,8 +194,8 @@ export class WorkerRegistry {
    * @internal
    */
   putDirect(node: NodeInfo): void {
-    this.#direct.add(node.nodeId);
-    this.#emit([this.#update(node)]);
+    this.#directWorkerIds.add(node.nodeId);
+    this.#emit([this.#updateWorker(node)]);
   }
 
   /**
@@ -214,8 +214,10 @@ export class WorkerRegistry {
    * @throws RpcError `INVALID_ARGUMENT` for an invalid filter.
    */
   workers(filter: TagFilterInput = ANY_TAGS): readonly Worker[] {
-    const parsed = parseTagFilter(filter);
-    return this.#workers.listed.filter((worker) => isMatch(parsed, worker, this.#onFilterFailure)).map(toSnapshot);
+    const parsedFilter = parseTagFilter(filter);
+    return this.#workers.listed
+      .filter((worker) => isMatch(parsedFilter, worker, this.#onFilterFailure))
+      .map(toSnapshot);
   }
 
   /** Returns the number of workers, including suspect ones. */
@@ -231,7 +233,7 @@ export class WorkerRegistry {
    */
   selectWorker(filter: TagFilterInput = ANY_TAGS, options: AllowUndefined<SelectOptions> = {}): Worker {
     // expectNames allocates, and this is the hot path: it is only called to report an error.
-    for (const name in options) if (!(name in SELECT_OPTIONS)) expectNames('', options, SELECT_OPTIONS);
+    for (const name in options) if (!(name in SELECT_OPTION_NAMES)) expectNames('', options, SELECT_OPTION_NAMES);
     const { exclude = [], avoid, affinity } = options;
     if (typeof affinity === 'object' && 'ownerOf' in Object(affinity))
       throw invalidSecret(
@@ -239,25 +241,25 @@ export class WorkerRegistry {
         'a string or { prefixOf: string }: an owner depends on the service, so ask workers.ownerOf() for it',
       );
     const now = this.#clock.now();
-    const ejected = this.health.ejected(now);
+    const ejectedWorkers = this.health.ejected(now);
     const pool = this.poolOf(filter);
-    const excluded = listSets(pool.serviceWorkers.notServing, exclude.length === 0 ? undefined : new Set(exclude));
-    const ejectedOrAvoided = listSets(ejected, avoid);
+    const excludedSets = listSets(pool.serviceWorkers.notServing, exclude.length === 0 ? undefined : new Set(exclude));
+    const ejectedOrAvoided = listSets(ejectedWorkers, avoid);
     const { preferred } = this;
-    const failing = preferred.length === 0 ? NO_SETS : [this.health.failing(now)];
+    const failingSets = preferred.length === 0 ? NO_NODE_ID_SETS : [this.health.failing(now)];
     // Unlike a `ClusterClient`, this method cannot queue a call. So full workers are not excluded,
     // but only chosen last.
-    const free = freeWorkers(pool, {
-      excluded,
+    const availableWorkers = freeWorkers(pool, {
+      excluded: excludedSets,
       ejected: ejectedOrAvoided,
-      failed: NO_SETS,
-      full: NO_SETS,
-      fallback: NO_SETS,
+      failed: NO_NODE_ID_SETS,
+      full: NO_NODE_ID_SETS,
+      fallback: NO_NODE_ID_SETS,
       deprioritized: listSets(this.full),
       preferred,
-      failing,
+      failing: failingSets,
     });
-    const worker = this.choose(pool, free, { affinity });
+    const worker = this.choose(pool, availableWorkers, { affinity });
     if (worker === undefined) throw this.noWorkerError(pool);
     return worker;
   }
@@ -269,7 +271,7 @@ export class WorkerRegistry {
   choose(
     pool: CandidatePool,
     free: readonly LiveWorker[],
-    { affinity, errorRates }: ChoiceOptions,
+    { affinity, errorRates }: WorkerChoiceOptions,
   ): Worker | undefined {
     if (free.length === 0) return undefined;
     const candidates = pool.serviceWorkers.weigh(
@@ -279,8 +281,8 @@ export class WorkerRegistry {
     );
     const { nodeId } =
       errorRates?.hasFailing && this.#usesErrorRates && affinity === undefined
-        ? errorRates.choose(candidates, (eligible) => this.#pick(eligible, pool))
-        : this.#pick(candidates, pool, affinity);
+        ? errorRates.choose(candidates, (eligible) => this.#pickWorker(eligible, pool))
+        : this.#pickWorker(candidates, pool, affinity);
     if (this.#strategy.usesLoad !== false) this.#loads.recordChoice(nodeId);
     return this.#workers.get(nodeId);
   }
@@ -295,12 +297,13 @@ export class WorkerRegistry {
    * list is empty if the option is not set. @internal
    */
   get preferred(): readonly NodeIds[] {
-    return this.#preferred === undefined ? NO_SETS : [this.#preferred.updated().nodeIds];
+    return this.#preferredPool === undefined ? NO_NODE_ID_SETS : [this.#preferredPool.updated().nodeIds];
   }
 
-  #pick(candidates: readonly LiveWorker[], pool: CandidatePool, affinity?: Affinity): LiveWorker {
+  #pickWorker(candidates: readonly LiveWorker[], pool: CandidatePool, affinity?: Affinity): LiveWorker {
     const zone = this.#zone;
-    const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
+    const context =
+      affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: workerCountOf(pool) };
     if (zone === undefined) return this.#strategy.pick(candidates, context);
     const affinityTarget = affinity === undefined ? undefined : this.affinityTargetOf(pool, affinity);
     // A key whose cache is in another zone gets a different threshold for returning. Otherwise the
@@ -315,10 +318,15 @@ export class WorkerRegistry {
    */
   affinityTargetOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
     const [preferredIds] = this.preferred;
-    const preferred = preferredIds === undefined ? [] : pool.healthy.filter(({ nodeId }) => preferredIds.has(nodeId));
-    const first = preferred.length > 0 ? preferred : pool.healthy;
-    const inZone = this.#zone === undefined ? [] : first.filter(({ tags }) => tags.zone === this.#zone);
-    const nodeId = this.#strategy.affinities?.targetOf(pool.healthy, affinity, inZone.length > 0 ? inZone : first);
+    const preferredWorkers =
+      preferredIds === undefined ? [] : pool.healthy.filter(({ nodeId }) => preferredIds.has(nodeId));
+    const firstChoices = preferredWorkers.length > 0 ? preferredWorkers : pool.healthy;
+    const workersInZone = this.#zone === undefined ? [] : firstChoices.filter(({ tags }) => tags.zone === this.#zone);
+    const nodeId = this.#strategy.affinities?.targetOf(
+      pool.healthy,
+      affinity,
+      workersInZone.length > 0 ? workersInZone : firstChoices,
+    );
     return nodeId === undefined ? undefined : this.#workers.get(nodeId);
   }
 
@@ -332,7 +340,7 @@ export class WorkerRegistry {
 
   /** Returns the pool of workers that match a filter. Equal filters share a pool. @internal */
   poolOf(filter: TagFilterInput = ANY_TAGS): CandidatePool {
-    return filter === ANY_TAGS ? this.#anyPool.updated() : this.#pools.poolFor(filter);
+    return filter === ANY_TAGS ? this.#unfilteredPool.updated() : this.#pools.poolFor(filter);
   }
 
   /**
@@ -354,8 +362,8 @@ export class WorkerRegistry {
 
   /** Whether the worker is still in the registry, with the same epoch and address. @internal */
   isCurrent({ nodeId, epoch, address }: Worker): boolean {
-    const current = this.#workers.get(nodeId);
-    return current?.epoch === epoch && current.address === address;
+    const currentWorker = this.#workers.get(nodeId);
+    return currentWorker?.epoch === epoch && currentWorker.address === address;
   }
 
   /**
@@ -363,7 +371,7 @@ export class WorkerRegistry {
    * Such a worker still finishes its calls in flight. @internal
    */
   hasDeparted({ nodeId, epoch }: Worker): boolean {
-    return this.#departed.get(nodeId)?.epoch === epoch;
+    return this.#departedWorkers.get(nodeId)?.epoch === epoch;
   }
 
   /**
@@ -371,7 +379,7 @@ export class WorkerRegistry {
    * changing its tags. @internal
    */
   hasLeft(worker: Worker): boolean {
-    return this.hasDeparted(worker) && this.#departed.get(worker.nodeId)?.hasLeft === true;
+    return this.hasDeparted(worker) && this.#departedWorkers.get(worker.nodeId)?.hasLeft === true;
   }
 
   /**
@@ -421,8 +429,9 @@ export class WorkerRegistry {
     warnOfMisspelledService(logger, { usedIn, service }, announcedServices(this.source.nodes()));
     // Ignore the caller's filter here, because a filter that matches no worker may be intentional.
     // Skip this warning for `onOwnersChange`, because the workers may get their tags later.
-    const elsewhere = usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));
-    if (elsewhere) warnOnce(logger, `${usedIn} found no worker. ${elsewhere}`, `${usedIn} ${service}`);
+    const elsewhereHint =
+      usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));
+    if (elsewhereHint) warnOnce(logger, `${usedIn} found no worker. ${elsewhereHint}`, `${usedIn} ${service}`);
   }
 
   /**
@@ -448,8 +457,8 @@ export class WorkerRegistry {
     const { clock, logger } = this.source.runtime ?? {};
     if (!clock || !logger) throw error;
     const now = clock.now();
-    if (now - (this.#warnedAt.get(message) ?? Number.NEGATIVE_INFINITY) < WARNING_INTERVAL_MS) return;
-    this.#warnedAt.set(message, now);
+    if (now - (this.#lastWarningTimes.get(message) ?? Number.NEGATIVE_INFINITY) < WARNING_INTERVAL_MS) return;
+    this.#lastWarningTimes.set(message, now);
     logger.warn(message, { ...fields, reason: error.message });
   }
 
@@ -498,13 +507,13 @@ export class WorkerRegistry {
 
   /** Stops following the cluster. Idempotent. */
   close(): void {
-    for (const stop of this.#unsubscribers) stop?.();
+    for (const unsubscribe of this.#unsubscribers) unsubscribe?.();
     this.#listeners.clear();
   }
 
   #onEvent(event: MembershipEvent): void {
-    if ('nodes' in event) this.#reset(event.nodes);
-    else if ('node' in event) this.#emit([this.#update(event.node)]);
+    if ('nodes' in event) this.#resetWorkers(event.nodes);
+    else if ('node' in event) this.#emit([this.#updateWorker(event.node)]);
   }
 
   /**
@@ -513,17 +522,17 @@ export class WorkerRegistry {
    * loses its keys.
    */
   #onLocalChange(node: NodeInfo): void {
-    if (isActive(node.state)) return this.#emit([this.#update(node)]);
+    if (isActive(node.state)) return this.#emit([this.#updateWorker(node)]);
     this.#workers.departedLocalId = node.nodeId;
     this.matchAgain(node.nodeId);
   }
 
-  #reset(nodes: readonly NodeInfo[]): void {
-    const current = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
-    const forgotten = this.#workers.ordered.filter((worker) => !current.has(worker.nodeId));
+  #resetWorkers(nodes: readonly NodeInfo[]): void {
+    const currentNodeIds = new Set([...nodes.map((node) => node.nodeId), ...this.#directWorkerIds]);
+    const forgottenWorkers = this.#workers.ordered.filter((worker) => !currentNodeIds.has(worker.nodeId));
     this.#emit([
-      ...forgotten.map((worker) => this.#remove(worker, 'forgotten')),
-      ...nodes.map((node) => this.#update(node)),
+      ...forgottenWorkers.map((worker) => this.#removeWorker(worker, 'forgotten')),
+      ...nodes.map((node) => this.#updateWorker(node)),
     ]);
   }
 
@@ -531,36 +540,43 @@ export class WorkerRegistry {
    * Applies the current state of a node. Returns the event for subscribers if that changes a
    * worker.
    */
-  #update(node: NodeInfo): WorkerEvent | undefined {
-    const previous = this.#workers.get(node.nodeId);
+  #updateWorker(node: NodeInfo): WorkerEvent | undefined {
+    const previousWorker = this.#workers.get(node.nodeId);
     if (node.isLocal && !this.#includeLocal) this.#workers.excludedLocalId = node.nodeId;
-    const departed = this.#departed.get(node.nodeId);
-    if (node.state === 'failed') this.#departed.delete(node.nodeId);
-    if (node.state === 'left' && departed?.epoch === node.epoch) departed.hasLeft = true;
-    if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state, node.epoch);
+    const departure = this.#departedWorkers.get(node.nodeId);
+    if (node.state === 'failed') this.#departedWorkers.delete(node.nodeId);
+    if (node.state === 'left' && departure?.epoch === node.epoch) departure.hasLeft = true;
+    if (!this.#isWorker(node)) return previousWorker && this.#removeWorker(previousWorker, node.state, node.epoch);
     this.#failedWithCalls.delete(node.nodeId);
-    if (departed?.epoch === node.epoch) this.#departed.delete(node.nodeId);
-    const isChanged = !previous || !isSameWorker(previous, node);
+    if (departure?.epoch === node.epoch) this.#departedWorkers.delete(node.nodeId);
+    const isChanged = !previousWorker || !isSameWorker(previousWorker, node);
     const worker = isChanged
       ? adapt(
           'worker',
-          createWorker(node, (error) => this.#report(node.nodeId, error)),
+          createWorker(node, (error) => this.#reportFilterFailure(node.nodeId, error)),
         )
-      : previous;
+      : previousWorker;
     if (isChanged) this.#workers.put(worker);
-    this.#loads.attach(worker, { isNewInstance: previous?.epoch !== node.epoch });
+    this.#loads.attach(worker, { isNewInstance: previousWorker?.epoch !== node.epoch });
     this.#loads.report({ nodeId: node.nodeId, load: node.load, atMs: node.loadAtMs, serviceLoads: node.serviceLoads });
     if (!isChanged) return undefined;
-    if (previous?.epoch !== node.epoch || previous.health !== worker.health) this.health.forget(node.nodeId);
-    return previous ? { kind: 'workerUpdated', worker, previous } : { kind: 'workerJoined', worker };
+    if (previousWorker?.epoch !== node.epoch || previousWorker.health !== worker.health)
+      this.health.forget(node.nodeId);
+    return previousWorker
+      ? { kind: 'workerUpdated', worker, previous: previousWorker }
+      : { kind: 'workerJoined', worker };
   }
 
-  #remove(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
+  #removeWorker(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
     const { nodeId } = worker;
     if (state === 'failed' && this.#loads.hasOwnCalls(nodeId))
-      keepRecent(this.#failedWithCalls, { key: nodeId, value: worker, limit: MAX_REMEMBERED });
+      keepRecent(this.#failedWithCalls, { key: nodeId, value: worker, limit: MAX_DEPARTED_WORKERS });
     if (state !== 'failed' && epoch === worker.epoch)
-      keepRecent(this.#departed, { key: nodeId, value: { epoch, hasLeft: state === 'left' }, limit: MAX_REMEMBERED });
+      keepRecent(this.#departedWorkers, {
+        key: nodeId,
+        value: { epoch, hasLeft: state === 'left' },
+        limit: MAX_DEPARTED_WORKERS,
+      });
     this.#workers.delete(worker.nodeId);
     this.#loads.detach(worker.nodeId);
     this.health.forget(worker.nodeId);
@@ -568,7 +584,7 @@ export class WorkerRegistry {
     return { kind: 'workerLeft', worker, reason: state === 'left' || state === 'forgotten' ? state : 'retagged' };
   }
 
-  #report(nodeId: string, error: unknown): void {
+  #reportFilterFailure(nodeId: string, error: unknown): void {
     const now = this.#clock.now();
     // Ignore reports while the worker is ejected. They come from calls that began before the
     // ejection, and say nothing new.
@@ -578,7 +594,7 @@ export class WorkerRegistry {
   }
 
   #isWorker(node: NodeInfo): boolean {
-    if (this.#direct.has(node.nodeId)) return true;
+    if (this.#directWorkerIds.has(node.nodeId)) return true;
     if (!isActive(node.state)) return false;
     // If a restarted node's tags have not arrived yet, it is unknown whether the node is a worker,
     // so treat it as not being one.
@@ -603,7 +619,7 @@ export class WorkerRegistry {
   }
 }
 
-function sizeOf({ healthy, suspect }: CandidatePool): number {
+function workerCountOf({ healthy, suspect }: CandidatePool): number {
   return healthy.length + suspect.length;
 }
 
@@ -618,15 +634,16 @@ function chooseZone(
   zone: string,
   isCachedElsewhere: boolean,
 ): readonly LiveWorker[] {
-  const inZone = candidates.filter(({ tags }) => tags.zone === zone);
-  if (inZone.length === 0 || inZone.length === candidates.length) return candidates;
-  const outsideZone = candidates.filter(({ tags }) => tags.zone !== zone);
-  const cheapest = (workers: readonly LiveWorker[]): number => Math.min(...workers.map(({ cost }) => cost));
-  if (isCachedElsewhere) return 2 * cheapest(inZone) <= cheapest(outsideZone) ? inZone : outsideZone;
-  return 2 * cheapest(outsideZone) + 1 <= cheapest(inZone) ? candidates : inZone;
+  const workersInZone = candidates.filter(({ tags }) => tags.zone === zone);
+  if (workersInZone.length === 0 || workersInZone.length === candidates.length) return candidates;
+  const workersOutsideZone = candidates.filter(({ tags }) => tags.zone !== zone);
+  const lowestCostOf = (workers: readonly LiveWorker[]): number => Math.min(...workers.map(({ cost }) => cost));
+  if (isCachedElsewhere)
+    return 2 * lowestCostOf(workersInZone) <= lowestCostOf(workersOutsideZone) ? workersInZone : workersOutsideZone;
+  return 2 * lowestCostOf(workersOutsideZone) + 1 <= lowestCostOf(workersInZone) ? candidates : workersInZone;
 }
 
-const MAX_REMEMBERED = 1_000;
+const MAX_DEPARTED_WORKERS = 1_000;
 const WARNING_INTERVAL_MS = 60_000;
 const ANY_TAGS: Tags = {};
 /** The names of all options of a {@link WorkerRegistry}, used to reject unknown options. */
@@ -636,4 +653,4 @@ export const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true
   zone: true,
   prefer: true,
 };
-const SELECT_OPTIONS: Readonly<Record<keyof SelectOptions, true>> = { exclude: true, avoid: true, affinity: true };
+const SELECT_OPTION_NAMES: Readonly<Record<keyof SelectOptions, true>> = { exclude: true, avoid: true, affinity: true };

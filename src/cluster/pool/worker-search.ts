@@ -8,7 +8,7 @@ import type { QueueKey } from './queue-entry.ts';
 import type { MethodRoute } from './route.ts';
 import { bestWorkers, freeWorkers, type PickFilters } from './routing/pick.ts';
 import type { Worker } from './routing/worker.ts';
-import { listSets, NO_SETS, type NodeIds } from './routing/worker-health.ts';
+import { listSets, NO_NODE_ID_SETS, type NodeIds } from './routing/worker-health.ts';
 
 /** The properties of a call that are needed to find a worker for it. */
 export interface SearchingCall {
@@ -44,7 +44,7 @@ export class WorkerSearch {
   #refusingWorkers = NO_WORKERS;
   #refusedUntil = 0;
   /** When a worker last failed the call, or when this call of a resumed stream began. */
-  #failedAt: number;
+  #lastFailureAt: number;
   /**
    * The time of the first search that had to avoid a failed worker. The wait for paused workers is
    * measured from then.
@@ -54,7 +54,7 @@ export class WorkerSearch {
   constructor(call: SearchingCall) {
     this.#call = call;
     this.#route = call.route;
-    this.#failedAt = call.startedAt;
+    this.#lastFailureAt = call.startedAt;
   }
 
   /**
@@ -65,30 +65,30 @@ export class WorkerSearch {
     // Workers that were full are normally tried again after a wait in the queue, but a hedge never
     // queues. Trying them again right away is safe, because a timer paces the hedges.
     if (running) this.#fullWorkers = NO_WORKERS;
-    return this.#route.context.waiting.mustQueue(this) ? undefined : this.#choose(now, running);
+    return this.#route.context.waiting.mustQueue(this) ? undefined : this.#chooseWorker(now, running);
   }
 
   /** Returns a free worker for a call that is first in its queue. */
   findAfterWait(now: number): Worker | undefined {
     this.#fullWorkers = NO_WORKERS;
-    return this.#choose(now);
+    return this.#chooseWorker(now);
   }
 
-  #choose(now: number, running?: Worker): Worker | undefined {
+  #chooseWorker(now: number, running?: Worker): Worker | undefined {
     const { context, pool, workers, address, stats } = this.#route;
-    const excluded = this.#unavailable(now, this.#route.missingForAttempt(now));
-    const free = freeWorkers(
+    const excludedSets = this.#unavailableSets(now, this.#route.missingForAttempt(now));
+    const availableWorkers = freeWorkers(
       workers,
-      this.#buildFilters(running ? [...excluded, new Set([running.nodeId])] : excluded, now),
+      this.#buildFilters(running ? [...excludedSets, new Set([running.nodeId])] : excludedSets, now),
     );
-    if (address !== undefined) return free[0];
-    return context.registry.choose(pool, free, {
+    if (address !== undefined) return availableWorkers[0];
+    return context.registry.choose(pool, availableWorkers, {
       affinity: preferenceOf(this.#call.options),
       errorRates: stats.errorRates,
     });
   }
 
-  #unavailable(now: number, missing: NodeIds = this.#route.stats.missing(now)): readonly NodeIds[] {
+  #unavailableSets(now: number, missing: NodeIds = this.#route.stats.missing(now)): readonly NodeIds[] {
     return this.#route.unavailable(missing, this.#call.policy.incompatibleWorkers);
   }
 
@@ -101,42 +101,46 @@ export class WorkerSearch {
     const { context, capacity, stats } = route;
     const { policy, startedAt, prefer } = this.#call;
     if (now >= this.#refusedUntil) this.#refusingWorkers = NO_WORKERS;
-    const failed = this.#failedWorkers(now);
-    const preferred = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
+    const failedWorkers = this.#failedWorkers(now);
+    const preferredSets = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
     const filters: PickFilters = {
       excluded: this.#refusingWorkers.size > 0 ? [...excluded, this.#refusingWorkers] : excluded,
       // A request of the model gateway may be what makes the servers fail, so even an ejected
       // server ranks above one that has already failed this request.
-      ejected: policy.rules.isRelayed ? [...stats.ejected(now), failed] : stats.ejected(now),
-      failed: listSets(failed),
+      ejected: policy.rules.isRelayed ? [...stats.ejected(now), failedWorkers] : stats.ejected(now),
+      failed: listSets(failedWorkers),
       full: listSets(context.registry.full, capacity.full, this.#fullWorkers),
       fallback:
-        stats.slow.size > 0 && now - startedAt > FALLBACK_AFTER_FACTOR * route.times.usualMs ? [stats.slow] : NO_SETS,
+        stats.slow.size > 0 && now - startedAt > FALLBACK_AFTER_FACTOR * route.times.usualMs
+          ? [stats.slow]
+          : NO_NODE_ID_SETS,
       // A worker that has just offered a slot has reserved it for this client, so all other workers
       // are chosen last.
       deprioritized: capacity.workersWithoutReservation
         ? [capacity.workersWithoutReservation]
         : listSets(this.#disconnectedWorkers, policy.failedWorkers),
-      preferred,
-      failing: preferred.length === 0 ? NO_SETS : stats.failing(now, policy.rules.isRelayed),
+      preferred: preferredSets,
+      failing: preferredSets.length === 0 ? NO_NODE_ID_SETS : stats.failing(now, policy.rules.isRelayed),
     };
-    if (failed.size === 0 || policy.rules.isRelayed) return filters;
+    if (failedWorkers.size === 0 || policy.rules.isRelayed) return filters;
     // For a retry, treat a worker that has asked for a short pause as full. The call then waits for
     // that worker instead of spending its attempts on a worker that has already failed it.
-    const paused = new Set(stats.paused(now, this.#pauseWaitDeadline(now)).filter((nodeId) => !failed.has(nodeId)));
+    const pausedWorkers = new Set(
+      stats.paused(now, this.#pauseWaitDeadline(now)).filter((nodeId) => !failedWorkers.has(nodeId)),
+    );
     return {
       ...filters,
-      excluded: [...excluded, except(this.#refusingWorkers, paused)],
-      ejected: filters.ejected.map((nodeIds) => except(nodeIds, paused)),
-      full: [...filters.full, paused],
+      excluded: [...excluded, exceptNodeIds(this.#refusingWorkers, pausedWorkers)],
+      ejected: filters.ejected.map((nodeIds) => exceptNodeIds(nodeIds, pausedWorkers)),
+      full: [...filters.full, pausedWorkers],
     };
   }
 
   #pauseWaitDeadline(now: number): number {
     const { policy, maxAttempts, deadlineAt } = this.#call;
     this.#retriedAt ??= now;
-    const ms = policy.hasSpareAttempt(maxAttempts, now) ? SHORT_PAUSED_WAIT_MS : PAUSED_WAIT_MS;
-    return this.#retriedAt + Math.min(ms, (deadlineAt - this.#retriedAt) / 2);
+    const maxWaitMs = policy.hasSpareAttempt(maxAttempts, now) ? SHORT_PAUSED_WAIT_MS : PAUSED_WAIT_MS;
+    return this.#retriedAt + Math.min(maxWaitMs, (deadlineAt - this.#retriedAt) / 2);
   }
 
   /**
@@ -145,7 +149,7 @@ export class WorkerSearch {
    */
   recordFailure({ kind, error, nodeId }: Failure, now: number): void {
     if (!error.notTaken) {
-      this.#failedAt = now;
+      this.#lastFailureAt = now;
       this.#fullWorkers = NO_WORKERS;
     }
     const affinity = preferenceOf(this.#call.options);
@@ -171,7 +175,7 @@ export class WorkerSearch {
     if (kind === 'full' || (kind === 'missing' && route.stats.mayBecomeAvailable)) return 'otherWorker';
     if (kind === 'incompatible' && this.#call.waitPolicy?.() === 'worker') return 'otherWorker';
     if (kind === 'missing' || kind === 'incompatible')
-      return route.hasWorker(this.#unavailable(now)) ? 'otherWorker' : 'noWorker';
+      return route.hasWorker(this.#unavailableSets(now)) ? 'otherWorker' : 'noWorker';
     return this.#hasBestWorker(error.notTaken ? NO_WORKERS : this.#failedWorkers(now), now)
       ? 'otherWorker'
       : 'sameWorkers';
@@ -179,7 +183,7 @@ export class WorkerSearch {
 
   /** Whether the best-ranked workers include one that is not in `leftOut`. */
   #hasBestWorker(leftOut: NodeIds, now: number): boolean {
-    const filters = this.#buildFilters(this.#unavailable(now), now);
+    const filters = this.#buildFilters(this.#unavailableSets(now), now);
     return bestWorkers(this.#route.workers, filters).some(({ nodeId }) => !leftOut.has(nodeId));
   }
 
@@ -189,27 +193,34 @@ export class WorkerSearch {
    */
   queueKey(): QueueKey {
     const { capacity, address, context } = this.#route;
-    const first = this.baseQueueKey();
+    const baseKey = this.baseQueueKey();
     const { failedWorkers: everFailed, incompatibleWorkers: incompatible } = this.#call.policy;
-    if (address !== undefined || (everFailed === undefined && incompatible === undefined)) return first;
+    if (address !== undefined || (everFailed === undefined && incompatible === undefined)) return baseKey;
     const now = context.runtime.clock.now();
-    const failed = this.#failedWorkers(now);
-    const leftOut = [
-      ...(failed.size > 0 && this.#hasBestWorker(failed, now) ? failed.keys() : []),
+    const failedWorkers = this.#failedWorkers(now);
+    const leftOutIds = [
+      ...(failedWorkers.size > 0 && this.#hasBestWorker(failedWorkers, now) ? failedWorkers.keys() : []),
       ...(incompatible ?? []),
     ];
-    return leftOut.length > 0 ? capacity.queueKeyFor(first, JSON.stringify(leftOut.sort())) : first;
+    return leftOutIds.length > 0 ? capacity.queueKeyFor(baseKey, JSON.stringify(leftOutIds.sort())) : baseKey;
   }
 
   /** Returns the key of the queue in which the call would wait if no worker had failed it. */
   baseQueueKey(): QueueKey {
     const { stats, capacity, group, method, address, context, target, unresponsiveOwner } = this.#route;
-    const usual = capacity.queueKeyFor(group, stats.hasExcludedWorkers(context.runtime.clock.now()) ? method.name : '');
+    const defaultKey = capacity.queueKeyFor(
+      group,
+      stats.hasExcludedWorkers(context.runtime.clock.now()) ? method.name : '',
+    );
     // A suspect worker gets calls that name its node id, but not calls for its keys, so these two
     // kinds of calls need separate queues then.
     return address === undefined
-      ? usual
-      : capacity.queueKeyFor(usual, `${unresponsiveOwner ? 'keys of' : 'to'} ${target?.nodeId ?? ''}`, target?.nodeId);
+      ? defaultKey
+      : capacity.queueKeyFor(
+          defaultKey,
+          `${unresponsiveOwner ? 'keys of' : 'to'} ${target?.nodeId ?? ''}`,
+          target?.nodeId,
+        );
   }
 
   /**
@@ -224,7 +235,7 @@ export class WorkerSearch {
     const maxWaitMs = policy.hasSpareAttempt(maxAttempts, now)
       ? Math.min(this.#route.context.waitForWorkerMs, deadlineAt - now)
       : Math.min(LAST_ATTEMPT_WAIT_MS, 9 * (deadlineAt - now));
-    return now - this.#failedAt < maxWaitMs ? policy.failedWorkers : NO_WORKERS;
+    return now - this.#lastFailureAt < maxWaitMs ? policy.failedWorkers : NO_WORKERS;
   }
 }
 
@@ -232,7 +243,7 @@ export class WorkerSearch {
  * Returns a view of `nodeIds` without the ids in `leftOut`. Its `size` is only an upper bound,
  * which is enough because the size is only used to skip empty sets.
  */
-function except(nodeIds: NodeIds, leftOut: NodeIds): NodeIds {
+function exceptNodeIds(nodeIds: NodeIds, leftOut: NodeIds): NodeIds {
   return { size: nodeIds.size, has: (nodeId) => nodeIds.has(nodeId) && !leftOut.has(nodeId) };
 }
 

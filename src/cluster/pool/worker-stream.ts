@@ -41,9 +41,9 @@ export class WorkerStream<T> extends PullIterator<T> {
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;
   /** Resolves when the first read has finished, whether it succeeded or failed. */
-  #opened: Promise<void> | undefined;
+  #whenOpened: Promise<void> | undefined;
   #onOpened: (() => void) | undefined;
-  #source: WinningStream<T> | undefined;
+  #winningStream: WinningStream<T> | undefined;
   /**
    * Releases the slot at the worker when the stream is aborted. Set only while the stream holds a
    * slot.
@@ -55,11 +55,11 @@ export class WorkerStream<T> extends PullIterator<T> {
    */
   #hasCallEnded = false;
   #pendingReads = 0;
-  #isOver = false;
+  #isStreamOver = false;
   /**
    * Whether the caller has left the stream or has already received its error. This is separate from
-   * `#isOver`, because with concurrent reads, one read can see the end before another sees the
-   * error.
+   * `#isStreamOver`, because with concurrent reads, one read can see the end before another sees
+   * the error.
    */
   #hasCallerSeenEnd = false;
 
@@ -82,24 +82,24 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 
   pull(): Pulled<T> {
-    if (this.#isOver) return Promise.resolve(DONE);
-    if (this.#source === undefined)
-      return this.#opened === undefined ? this.#open() : this.#opened.then(() => this.next());
-    const { attempt, items } = this.#source;
+    if (this.#isStreamOver) return Promise.resolve(DONE);
+    if (this.#winningStream === undefined)
+      return this.#whenOpened === undefined ? this.#openStream() : this.#whenOpened.then(() => this.next());
+    const { attempt, items } = this.#winningStream;
     attempt.monitor.itemRequested();
     const result = pull(items);
-    if (result instanceof Promise) return this.#waitFor(result);
+    if (result instanceof Promise) return this.#waitForResult(result);
     attempt.monitor.itemReceived();
     return result;
   }
 
-  #waitFor(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
+  #waitForResult(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
     this.#pendingReads++;
     // After the call has ended, its buffered items arrive immediately. If a read is still pending
     // after that, it is waiting for an interceptor, so count the stream as a running call again.
     if (this.#hasCallEnded)
       this.#context.runtime.clock.afterInput(() => {
-        if (this.#pendingReads > 0 && !this.#isOver) this.#watcher.onCallBegun();
+        if (this.#pendingReads > 0 && !this.#isStreamOver) this.#watcher.onCallBegun();
       });
     return result.then(this.#onResult, this.#onFailure);
   }
@@ -108,47 +108,47 @@ export class WorkerStream<T> extends PullIterator<T> {
     const isEnded = this.#hasCallEnded && (this.#abandonSignal.aborted || attempt.call?.isEnded === true);
     // Report nothing once this stream is over. If its reader has already received a failure, a
     // resumed stream may be running its next call with the same watcher.
-    if (isEnded && this.#pendingReads === 0 && !this.#isOver) this.#watcher.onCallEnded();
+    if (isEnded && this.#pendingReads === 0 && !this.#isStreamOver) this.#watcher.onCallEnded();
   }
 
   async return(): Promise<IteratorResult<T>> {
-    const wasOver = this.#isOver;
+    const wasOver = this.#isStreamOver;
     this.#hasCallerSeenEnd = true;
-    this.#end();
-    this.#abort();
-    await this.#opened;
-    if (wasOver || !this.#source?.attempt.abandon()) return DONE;
-    this.#observation?.end({ code: 'CANCELLED' }, this.#source.fields);
-    await this.#source.items.return?.().catch(() => undefined);
+    this.#endStream();
+    this.#abortStream();
+    await this.#whenOpened;
+    if (wasOver || !this.#winningStream?.attempt.abandon()) return DONE;
+    this.#observation?.end({ code: 'CANCELLED' }, this.#winningStream.fields);
+    await this.#winningStream.items.return?.().catch(() => undefined);
     return DONE;
   }
 
-  async #open(): Promise<IteratorResult<T>> {
-    this.#opened = new Promise((resolve) => {
+  async #openStream(): Promise<IteratorResult<T>> {
+    this.#whenOpened = new Promise((resolve) => {
       this.#onOpened = resolve;
     });
     this.#watcher.onCallBegun();
     try {
-      const attempts = this.#asyncScope.runInAsyncScope(this.#prepare, this);
+      const attempts = this.#asyncScope.runInAsyncScope(this.#prepareAttempts, this);
       const { attempt, response } = await this.#asyncScope.runInAsyncScope(
         attempts.run<Success<OpenedStream<T>>>,
         attempts,
-        PASS_THROUGH,
+        PASS_THROUGH_HANDLER,
       );
-      this.#source = new WinningStream(attempts, attempt, response.items);
-      this.#releaseWhenOver(this.#source);
+      this.#winningStream = new WinningStream(attempts, attempt, response.items);
+      this.#releaseWhenOver(this.#winningStream);
       this.#pendingReads++;
       return this.#onResult(response.takeFirst());
     } catch (thrown) {
       const error = RpcError.from(thrown);
       this.#observeEnd(error, attemptFields(error));
-      return this.#fail(error);
+      return this.#failStream(error);
     } finally {
       this.#onOpened?.();
     }
   }
 
-  #prepare(): CallAttempts<OpenedStream<T>> {
+  #prepareAttempts(): CallAttempts<OpenedStream<T>> {
     try {
       this.#observation = observe(this.#context, this.#call);
       return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandonSignal, this.#call.open));
@@ -160,26 +160,26 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
-    const source = this.#source as WinningStream<T>;
-    const { attempt } = source;
+    const winningStream = this.#winningStream as WinningStream<T>;
+    const { attempt } = winningStream;
     this.#pendingReads--;
     if (!result.done) {
       attempt.monitor.itemReceived();
-      this.#reportIfCallEnded(source);
+      this.#reportIfCallEnded(winningStream);
     }
-    if (!result.done || this.#isOver) return result;
-    this.#end();
+    if (!result.done || this.#isStreamOver) return result;
+    this.#endStream();
     attempt.succeed();
-    this.#observation?.end(undefined, source.fields);
+    this.#observation?.end(undefined, winningStream.fields);
     return DONE;
   };
 
   readonly #onFailure = (thrown: unknown): IteratorResult<T> => {
     if (this.#hasCallerSeenEnd) return DONE;
-    const { attempts, attempt, fields } = this.#source as WinningStream<T>;
+    const { attempts, attempt, fields } = this.#winningStream as WinningStream<T>;
     const error = attempts.recordStreamFailure(attempt, RpcError.from(thrown));
     this.#observeEnd(error, fields);
-    return this.#fail(error);
+    return this.#failStream(error);
   };
 
   /**
@@ -197,15 +197,15 @@ export class WorkerStream<T> extends PullIterator<T> {
    * @throws RpcError the error, unless the caller has left the stream or has already received an
    * error.
    */
-  #fail(error: RpcError): IteratorResult<T> {
+  #failStream(error: RpcError): IteratorResult<T> {
     if (this.#hasCallerSeenEnd) return DONE;
     this.#hasCallerSeenEnd = true;
-    this.#end();
-    this.#abort();
+    this.#endStream();
+    this.#abortStream();
     throw propagatedError(error, this.#call.method.name);
   }
 
-  #abort(): void {
+  #abortStream(): void {
     const wasAborted = this.#abandonSignal.aborted;
     this.#abandonSignal.abort();
     if (!wasAborted) this.#onAbandoned();
@@ -216,8 +216,8 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#onAborted?.();
   }
 
-  #end(): void {
-    this.#isOver = true;
+  #endStream(): void {
+    this.#isStreamOver = true;
     this.#removeAbortListener?.();
     this.#releaseRequests?.();
   }
@@ -258,7 +258,7 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 }
 
-const PASS_THROUGH = {
+const PASS_THROUGH_HANDLER = {
   succeeded: <S>(success: S): S => success,
   failed(error: RpcError): never {
     throw error;
@@ -271,11 +271,11 @@ const PASS_THROUGH = {
 
 class StreamSender<T> implements Sender<OpenedStream<T>> {
   readonly signal: LazySignal;
-  readonly #open: ClusterCall['open'];
+  readonly #customOpen: ClusterCall['open'];
 
   constructor(signal: LazySignal, open: ClusterCall['open']) {
     this.signal = signal;
-    this.#open = open;
+    this.#customOpen = open;
   }
 
   async send(attempt: Attempt, request: unknown): Promise<OpenedStream<T>> {
@@ -285,9 +285,11 @@ class StreamSender<T> implements Sender<OpenedStream<T>> {
     // together, and the request must not waste its few runs on connections that are already dead.
     if (owner.policy.rules.isRelayed && owner.policy.runs > 1)
       await context.connections.expectAlive(worker, this.signal);
-    const stream: WorkerTarget['stream'] = (sent, value) =>
+    const openStream: WorkerTarget['stream'] = (sent, value) =>
       context.connections.client(worker, attempt.startedAt).stream(sent, value as never, attempt.callOptions);
-    const items = (this.#open ? this.#open({ worker, stream }) : stream(method, request)) as AsyncIterableIterator<T>;
+    const items = (
+      this.#customOpen ? this.#customOpen({ worker, stream: openStream }) : openStream(method, request)
+    ) as AsyncIterableIterator<T>;
     return new OpenedStream(items, await items.next());
   }
 
@@ -299,11 +301,11 @@ class StreamSender<T> implements Sender<OpenedStream<T>> {
 /** A stream at one worker whose first result has arrived. */
 class OpenedStream<T> {
   readonly items: AsyncIterableIterator<T>;
-  #first: IteratorResult<T>;
+  #firstResult: IteratorResult<T>;
 
   constructor(items: AsyncIterableIterator<T>, first: IteratorResult<T>) {
     this.items = items;
-    this.#first = first;
+    this.#firstResult = first;
   }
 
   /**
@@ -311,9 +313,9 @@ class OpenedStream<T> {
    * the whole stream, and must not keep the first item in memory.
    */
   takeFirst(): IteratorResult<T> {
-    const first = this.#first;
-    this.#first = DONE;
-    return first;
+    const firstResult = this.#firstResult;
+    this.#firstResult = DONE;
+    return firstResult;
   }
 }
 

@@ -20,7 +20,7 @@ import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worke
 export class WorkerWait {
   readonly #call: SearchingCall;
   readonly #route: MethodRoute;
-  readonly #search: WorkerSearch;
+  readonly #workerSearch: WorkerSearch;
   /**
    * The time since which no worker has been ready for the call. `waitForWorkerMs` is measured from
    * then.
@@ -38,7 +38,7 @@ export class WorkerWait {
   constructor(call: SearchingCall, search: WorkerSearch) {
     this.#call = call;
     this.#route = call.route;
-    this.#search = search;
+    this.#workerSearch = search;
   }
 
   /**
@@ -69,15 +69,15 @@ export class WorkerWait {
    * attempt there with `beginAt`. `wasAccepted` says whether a handler may have received the call.
    * @throws RpcError if no worker became available in time.
    */
-  forWorker<T>(beginAt: BeginAt<T>, wasAccepted: boolean): Promise<T> {
+  forWorker<T>(beginAt: BeginAtWorker<T>, wasAccepted: boolean): Promise<T> {
     const { registry, runtime } = this.#route.context;
     const { clock } = runtime;
-    const pending = registry.source.listing?.pending;
-    if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasAccepted);
+    const pendingListing = registry.source.listing?.pending;
+    if (pendingListing === undefined || registry.workerCount() > 0) return this.#waitInQueue(beginAt, wasAccepted);
     // The pool is still fetching its first list of workers. Wait outside the queue, so that the
     // queue's limits cannot fail the call before the workers are known.
     this.#stuckSince ??= clock.now();
-    return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then(
+    return waitFor(pendingListing, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then(
       (outcome) => {
         if (outcome !== 'done') throw this.#abortOrTimeoutError();
         return this.#beginOrQueue(beginAt, wasAccepted);
@@ -85,13 +85,13 @@ export class WorkerWait {
     );
   }
 
-  #beginOrQueue<T>(beginAt: BeginAt<T>, wasAccepted: boolean): T | Promise<T> {
+  #beginOrQueue<T>(beginAt: BeginAtWorker<T>, wasAccepted: boolean): T | Promise<T> {
     const now = this.#route.context.runtime.clock.now();
-    const worker = this.#search.findNow(now);
-    return worker ? beginAt(worker, now) : this.#queue(beginAt, wasAccepted);
+    const worker = this.#workerSearch.findNow(now);
+    return worker ? beginAt(worker, now) : this.#waitInQueue(beginAt, wasAccepted);
   }
 
-  #queue<T>(beginAt: BeginAt<T>, wasAccepted: boolean): Promise<T> {
+  #waitInQueue<T>(beginAt: BeginAtWorker<T>, wasAccepted: boolean): Promise<T> {
     const { context, method } = this.#route;
     const { clock } = context.runtime;
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
@@ -100,42 +100,42 @@ export class WorkerWait {
     // model gateway request that was refused as incompatible before it ever queued still counts as
     // new: a server that refuses requests is always free, so it would let requests bypass the
     // queue.
-    const isNew =
+    const isNewCall =
       this.#lastFailure === undefined ||
       (policy.rules.isRelayed && this.#lastFailure.kind === 'incompatible' && !this.#pastWait);
-    const isRequeued = !isNew || policy.wasServed || policy.wasAccepted;
-    if (isNew) this.#firstWait ??= claimFollowUp(this.#call);
+    const isRequeued = !isNewCall || policy.wasServed || policy.wasAccepted;
+    if (isNewCall) this.#firstWait ??= claimFollowUp(this.#call);
     const isFollowUp = this.#firstWait !== undefined;
     // A waiting call is started by whichever call frees a slot. Capture this call's async context,
     // so that strategies do not run in the context of that other call.
-    const scope = new AsyncResource('RpcAttempts');
-    const begin = (): T | undefined => scope.runInAsyncScope(this.#beginAfterWait<T>, this, beginAt);
+    const asyncScope = new AsyncResource('RpcAttempts');
+    const beginAttempt = (): T | undefined => asyncScope.runInAsyncScope(this.#beginAfterWait<T>, this, beginAt);
     const maxOvertakes = OVERTAKES_PER_WORKER * this.#route.pool.healthy.length;
-    const call = {
-      queueKey: () => this.#search.queueKey(),
+    const waitingCall = {
+      queueKey: () => this.#workerSearch.queueKey(),
       priority,
       tenant,
       isRequeued,
       isFollowUp,
       startedAt,
-      begin,
+      begin: beginAttempt,
       isAffinityTargetFull: this.#affinityTargetCheck(),
       maxOvertakes,
       wait: this,
     };
-    const limit = { ms: this.#nextWaitMs(this.hasBusyWorker), extensionMs: () => this.#extensionMs(), signal };
+    const waitLimit = { ms: this.#nextWaitMs(this.hasBusyWorker), extensionMs: () => this.#extensionMs(), signal };
     const endWait = context.watch.beginWait({ method, options }, wasAccepted ? undefined : startedAt);
     const leaveQueue = this.#recordWaiting(priority);
-    const leave = (hasBegun: boolean): void => {
+    const finishWaiting = (hasBegun: boolean): void => {
       this.#recordLeftQueue(hasBegun);
       leaveQueue();
       endWait();
     };
     // Use `then` rather than `await`, because an async function would increase the memory of each
     // waiting call.
-    return context.waiting.wait(call, limit).then(
+    return context.waiting.wait(waitingCall, waitLimit).then(
       (begun) => {
-        leave(begun !== undefined);
+        finishWaiting(begun !== undefined);
         if (begun !== undefined) return begun;
         // A worker can appear right after the timer that has ended the wait, for example when a
         // frozen process resumes.
@@ -144,7 +144,7 @@ export class WorkerWait {
         throw this.#abortOrTimeoutError();
       },
       (error: unknown) => {
-        leave(false);
+        finishWaiting(false);
         // A call that was shed must fail for good, even if it is a stream with `resume`.
         if (error instanceof RpcError && error.code === 'RESOURCE_EXHAUSTED') policy.giveUp();
         throw error;
@@ -152,13 +152,13 @@ export class WorkerWait {
     );
   }
 
-  #beginAfterWait<T>(beginAt: BeginAt<T>): T | undefined {
+  #beginAfterWait<T>(beginAt: BeginAtWorker<T>): T | undefined {
     const { registry, runtime } = this.#route.context;
     const now = runtime.clock.now();
     // The deadline may have passed although its timer has not fired yet. Fail this call, so that
     // the free slot goes to the next one.
     if (now >= this.#call.deadlineAt || registry.source.listing?.isRefused) throw this.#timeoutError();
-    const worker = this.#search.findAfterWait(now);
+    const worker = this.#workerSearch.findAfterWait(now);
     return worker && beginAt(worker, now);
   }
 
@@ -170,7 +170,7 @@ export class WorkerWait {
     const { waiting, runtime } = this.#route.context;
     const { startedAt } = this.#call;
     const firstWait = this.#firstWait ?? { startedAt, waitedMs: runtime.clock.now() - startedAt };
-    this.#pastWait = new PastWait(waiting, this.#search.baseQueueKey(), { call: this.#call, firstWait });
+    this.#pastWait = new PastWait(waiting, this.#workerSearch.baseQueueKey(), { call: this.#call, firstWait });
     if (!hasBegun || this.#route.method.kind !== 'unary') return;
     recordDequeue(this.#call, firstWait);
     this.#pastWait.watchHandler(runtime.deadlines);
@@ -191,22 +191,30 @@ export class WorkerWait {
    * Finds a second worker for a call whose first worker is gone. The call queues ahead of calls
    * that have not run yet. Returns undefined if the signal aborts or the first worker comes back.
    */
-  async forReplacement<T>(gone: Worker, beginAt: BeginAt<T>, signal: AbortSignal): Promise<T | undefined> {
+  async forReplacement<T>(gone: Worker, beginAt: BeginAtWorker<T>, signal: AbortSignal): Promise<T | undefined> {
     const { registry, runtime, waiting } = this.#route.context;
     const { clock } = runtime;
     const { options, startedAt } = this.#call;
     const { priority = 0, tenant = '' } = options;
-    const free = this.#search.findNow(clock.now());
-    if (free) return beginAt(free, clock.now());
-    const begin = AsyncResource.bind((): { readonly attempt?: T } | undefined => {
+    const freeWorker = this.#workerSearch.findNow(clock.now());
+    if (freeWorker) return beginAt(freeWorker, clock.now());
+    const beginAttempt = AsyncResource.bind((): { readonly attempt?: T } | undefined => {
       if (signal.aborted || registry.isCurrent(gone)) return {};
-      const worker = this.#search.findAfterWait(clock.now());
+      const worker = this.#workerSearch.findAfterWait(clock.now());
       return worker && { attempt: beginAt(worker, clock.now()) };
     });
-    const call = { queueKey: () => this.#search.queueKey(), priority, tenant, isRequeued: true, startedAt, begin };
+    const waitingCall = {
+      queueKey: () => this.#workerSearch.queueKey(),
+      priority,
+      tenant,
+      isRequeued: true,
+      startedAt,
+      begin: beginAttempt,
+    };
     const leaveQueue = this.#recordWaiting(priority);
-    return (await waiting.wait(call, { ms: WAIT_STEP_MS, extensionMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))
-      ?.attempt;
+    return (
+      await waiting.wait(waitingCall, { ms: WAIT_STEP_MS, extensionMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue)
+    )?.attempt;
   }
 
   /**
@@ -224,9 +232,9 @@ export class WorkerWait {
     this.#stuckSince ??= now;
     // Keep this order of operations. Otherwise floating-point rounding could leave a remainder that
     // is too small to advance the clock, and the wait would never end.
-    const ms =
+    const waitLeftMs =
       this.#stuckSince + Math.max(this.#call.waitForWorkerMs, this.#refusingOwner ? STALE_VIEW_WAIT_MS : 0) - now;
-    return registry.source.listing?.pending === undefined ? ms : Math.max(ms, REFUSAL_PAUSE_MS);
+    return registry.source.listing?.pending === undefined ? waitLeftMs : Math.max(waitLeftMs, REFUSAL_PAUSE_MS);
   }
 
   /**
@@ -249,8 +257,8 @@ export class WorkerWait {
    */
   #nextWaitMs(isBusy: boolean): number {
     const now = this.#route.context.runtime.clock.now();
-    const ms = Math.min(this.#call.deadlineAt - now, WAIT_STEP_MS);
-    return isBusy ? ms : Math.min(ms, this.remainingMs(now));
+    const stepMs = Math.min(this.#call.deadlineAt - now, WAIT_STEP_MS);
+    return isBusy ? stepMs : Math.min(stepMs, this.remainingMs(now));
   }
 
   /**
@@ -280,8 +288,8 @@ export class WorkerWait {
     const { kind, error } = (waitsAsNew ? undefined : this.#lastFailure) ?? {};
     route.stats.timedOut(runtime.clock.now());
     this.#call.policy.giveUp();
-    const missing = route.missingMethodError();
-    if (missing) return missing;
+    const missingMethodError = route.missingMethodError();
+    if (missingMethodError) return missingMethodError;
     const { unresponsiveOwner } = route;
     if (unresponsiveOwner) {
       const message = `${route.method.name} timed out while ${unresponsiveOwner.label}, the owner of its key, did not respond. Its keys move once it is declared failed`;
@@ -298,10 +306,10 @@ export class WorkerWait {
     // worker.
     if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
     const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
-    const busy = route.target === undefined ? 'all workers were' : `${route.target.label} was`;
+    const busySubject = route.target === undefined ? 'all workers were' : `${route.target.label} was`;
     const message = this.#call.policy.isTooNew
       ? `${route.method.name} timed out after ${timeoutMs} ms, while it waited for a busy worker that might accept its request`
-      : `${route.method.name} timed out while ${busy} busy. Its ${timeoutMs} ms include the wait for a slot: ${QUEUE_ADVICE}`;
+      : `${route.method.name} timed out while ${busySubject} busy. Its ${timeoutMs} ms include the wait for a slot: ${QUEUE_ADVICE}`;
     if (error && kind === 'full')
       return changedError(error, { message: `${message}. The last refusal: ${error.message}` });
     return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
@@ -312,7 +320,7 @@ export class WorkerWait {
  * Starts an attempt at a worker. The attempt must take its slot synchronously, before the next
  * waiting call looks for a free one.
  */
-type BeginAt<T> = (worker: Worker, now: number) => T;
+type BeginAtWorker<T> = (worker: Worker, now: number) => T;
 
 const QUEUE_ADVICE = 'make fewer calls at once, raise timeoutMs or defaultTimeoutMs, or add workers';
 /**

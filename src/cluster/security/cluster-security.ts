@@ -81,17 +81,17 @@ interface ClusterSecurityOptions {
  */
 export class ClusterSecurity {
   readonly #options: ClusterSecurityOptions;
-  readonly #closing = new AbortController();
+  readonly #closeController = new AbortController();
   readonly #broadcast: Broadcast;
   /** The end of the queue of changes. Each rotation or expulsion waits for the previous change. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #isBusy = false;
-  #timer: ScheduledTask | undefined;
+  #checkTimer: ScheduledTask | undefined;
 
   /** @internal */
   constructor(options: ClusterSecurityOptions) {
     this.#options = options;
-    this.#broadcast = new Broadcast(options, this.#closing.signal);
+    this.#broadcast = new Broadcast(options, this.#closeController.signal);
   }
 
   /**
@@ -107,7 +107,7 @@ export class ClusterSecurity {
         'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/membership.md describes';
       throw new RpcError('FAILED_PRECONDITION', message);
     }
-    return this.#rotate();
+    return this.#rotateKey();
   }
 
   /**
@@ -134,16 +134,16 @@ export class ClusterSecurity {
     const { trust } = this.#options;
     const memberIds = this.#broadcast.requireConfirmation();
     let change = await this.#expelOnce(nodeId, reason);
-    const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
+    const storedExpulsion = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
     // If the node is no longer expelled now, a peer held a readmission with a higher version, which
     // an attacker may have planted in advance. This node has learned that version, so a second
     // expulsion can exceed it.
-    if (!held?.isExpelled && !held?.isConfirmed) change = await this.#expelOnce(nodeId, reason);
-    if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
+    if (!storedExpulsion?.isExpelled && !storedExpulsion?.isConfirmed) change = await this.#expelOnce(nodeId, reason);
+    if (!trust.isExpelled(nodeId)) throw readmittedError(nodeId);
     // Include nodes that have left in the meantime, because the expelled node can forge leave
     // messages.
-    const unconfirmed = memberIds.filter((other) => this.#broadcast.isUnconfirmed(other));
-    return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmed])].sort() };
+    const unconfirmedIds = memberIds.filter((other) => this.#broadcast.isUnconfirmed(other));
+    return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmedIds])].sort() };
   }
 
   /**
@@ -185,31 +185,31 @@ export class ClusterSecurity {
    */
   start(): void {
     const { clock, random } = this.#options.runtime;
-    const check = (): void => {
-      this.#check();
-      if (!this.#closing.signal.aborted) this.start();
+    const periodicCheck = (): void => {
+      this.#rotateIfDue();
+      if (!this.#closeController.signal.aborted) this.start();
     };
-    this.#timer = clock.schedule(CHECK_EVERY_MS * (0.75 + random.next() / 2), check, { unref: true });
+    this.#checkTimer = clock.schedule(CHECK_EVERY_MS * (0.75 + random.next() / 2), periodicCheck, { unref: true });
   }
 
   /** Stops the periodic check. Changes in progress fail with `CANCELLED`. Idempotent. @internal */
   close(): void {
-    this.#timer?.cancel();
-    this.#closing.abort();
+    this.#checkTimer?.cancel();
+    this.#closeController.abort();
   }
 
   #expelOnce(nodeId: string, reason: string): Promise<SecurityChange> {
     const { trust } = this.#options;
-    const isNew = !trust.isExpelled(nodeId);
+    const isNewlyExpelled = !trust.isExpelled(nodeId);
     // Only confirmed expulsions count towards the limit. If those that a single other node has
     // decided counted too, a malicious member could fill the list and prevent its own expulsion.
     if (
-      isNew &&
+      isNewlyExpelled &&
       trust.expulsions.filter(({ isExpelled, isConfirmed }) => isExpelled && isConfirmed).length >= MAX_EXPELLED
     )
       throw tooManyExpelled();
     trust.expel(nodeId, reason);
-    return this.#spreadExpulsions(isNew);
+    return this.#spreadExpulsions(isNewlyExpelled);
   }
 
   /**
@@ -221,14 +221,14 @@ export class ClusterSecurity {
     const { trust } = this.#options;
     if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled))
       return this.#enqueue(() => this.#broadcast.send());
-    let change = await this.#rotate();
-    if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotate();
+    let change = await this.#rotateKey();
+    if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotateKey();
     // A concurrent rotation by another node may have won, and the expelled node may know its key.
-    for (let i = 1; i < MAX_ROTATIONS && trust.exposedMs > 0; i++) change = await this.#rotate();
+    for (let i = 1; i < MAX_ROTATIONS && trust.exposedMs > 0; i++) change = await this.#rotateKey();
     return change;
   }
 
-  #rotate(): Promise<SecurityChange> {
+  #rotateKey(): Promise<SecurityChange> {
     return this.#enqueue(async () => {
       await this.#advanceTo('settled');
       this.#options.trust.beginRotation();
@@ -266,12 +266,12 @@ export class ClusterSecurity {
   async #advanceTo(phase: KeyPhase): Promise<void> {
     const { trust, overlapMs, runtime } = this.#options;
     let isChanged = false;
-    for (let rounds = 0; this.#isBefore(phase); rounds++) {
-      if (rounds === MAX_ROUNDS) throw keptChanging(await this.#broadcast.send());
+    for (let rounds = 0; this.#isBeforePhase(phase); rounds++) {
+      if (rounds === MAX_ADVANCE_ROUNDS) throw keptChangingError(await this.#broadcast.send());
       isChanged = true;
       const { keys } = trust;
       await this.#broadcast.send();
-      await waitFor(undefined, { clock: runtime.clock, ms: overlapMs, signal: this.#closing.signal });
+      await waitFor(undefined, { clock: runtime.clock, ms: overlapMs, signal: this.#closeController.signal });
       // Send again, because new nodes may have joined through a node that did not have the keys
       // yet.
       await this.#broadcast.send();
@@ -280,26 +280,27 @@ export class ClusterSecurity {
     if (isChanged && phase === 'settled') await this.#broadcast.send();
   }
 
-  #isBefore(phase: KeyPhase): boolean {
+  #isBeforePhase(phase: KeyPhase): boolean {
     const { keys } = this.#options.trust;
     return keys !== undefined && !keys.isConfigured && PHASES.indexOf(keys.phase) < PHASES.indexOf(phase);
   }
 
-  #check(): void {
+  #rotateIfDue(): void {
     const { trust, keyRotationIntervalMs, runtime } = this.#options;
     if (this.#isBusy || trust.keys === undefined || trust.keys.isConfigured) return;
     // All nodes except the node with the lowest name wait longer, by a random factor. So that node
     // acts first, and the others step in one by one only if it does not.
     const delayFactor = this.#hasLowestName() ? 1 : 3 + runtime.random.next();
-    const isStuck = trust.unsettledMs > STUCK_MS * delayFactor;
+    const isRotationStuck = trust.unsettledMs > ROTATION_STUCK_MS * delayFactor;
     // Back off after each rotation that did not help. While nodes disagree on who is expelled, no
     // key satisfies all of them, and they would keep replacing each other's keys forever.
-    const isExposed = trust.exposedMs > EXPOSED_MS * delayFactor * 2 ** trust.unsuccessfulRotations;
-    const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (delayFactor - 1) / 10);
-    const change = isStuck
+    const isKeyExposed = trust.exposedMs > MAX_KEY_EXPOSURE_MS * delayFactor * 2 ** trust.unsuccessfulRotations;
+    const isKeyOld =
+      keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (delayFactor - 1) / 10);
+    const change = isRotationStuck
       ? this.#enqueue(() => this.#advanceTo('settled'))
-      : isExposed || isOld
-        ? this.#rotate()
+      : isKeyExposed || isKeyOld
+        ? this.#rotateKey()
         : undefined;
     // Ignore a failure, because `#enqueue` has already logged it.
     change?.catch(() => undefined);
@@ -311,12 +312,12 @@ export class ClusterSecurity {
   }
 
   #expectNotLeft(): void {
-    if (!this.#closing.signal.aborted) return;
+    if (!this.#closeController.signal.aborted) return;
     throw new RpcError('FAILED_PRECONDITION', `Node ${this.#options.nodeId} is not in a cluster: it left`);
   }
 
   #expectOpen(): void {
-    if (this.#closing.signal.aborted) throw leftMeanwhile(this.#options.nodeId);
+    if (this.#closeController.signal.aborted) throw leftMeanwhileError(this.#options.nodeId);
   }
 }
 
@@ -327,7 +328,7 @@ class Broadcast {
   /**
    * The keys and expulsions that were sent last, and the node instances that have received them.
    */
-  #sent: {
+  #lastSentState: {
     readonly keys: Keyring | undefined;
     readonly expulsions: readonly Expulsion[];
     readonly instances: Set<string>;
@@ -337,7 +338,7 @@ class Broadcast {
     instances: new Set(),
   };
   /** The names of the nodes that are not known to have accepted all confirmed expulsions. */
-  readonly #unconfirmed = new Set<string>();
+  readonly #unconfirmedIds = new Set<string>();
 
   constructor(options: ClusterSecurityOptions, signal: AbortSignal) {
     this.#options = options;
@@ -346,15 +347,15 @@ class Broadcast {
 
   /** Requires all active nodes to confirm the expulsions again, and returns their names. */
   requireConfirmation(): readonly string[] {
-    const nodeIds = this.#others().map(({ nodeId }) => nodeId);
-    this.#sent = { ...this.#sent, instances: new Set() };
-    for (const nodeId of nodeIds) this.#unconfirmed.add(nodeId);
+    const nodeIds = this.#otherMembers().map(({ nodeId }) => nodeId);
+    this.#lastSentState = { ...this.#lastSentState, instances: new Set() };
+    for (const nodeId of nodeIds) this.#unconfirmedIds.add(nodeId);
     return nodeIds;
   }
 
   /** Whether a node has yet to show that it has accepted the expulsions. */
   isUnconfirmed(nodeId: string): boolean {
-    return this.#unconfirmed.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
+    return this.#unconfirmedIds.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
   }
 
   /**
@@ -366,64 +367,76 @@ class Broadcast {
   async send(): Promise<SecurityChange> {
     const { trust, runtime, nodeId } = this.#options;
     const { clock } = runtime;
-    const endMs = clock.now() + SEND_MS + SEND_MS_PER_NODE * this.#others().length;
-    const tries = new Map<string, number>();
+    const deadlineAt = clock.now() + SEND_TIMEOUT_MS + SEND_MS_PER_NODE * this.#otherMembers().length;
+    const triesByInstance = new Map<string, number>();
     for (;;) {
-      if (this.#signal.aborted) throw leftMeanwhile(nodeId);
+      if (this.#signal.aborted) throw leftMeanwhileError(nodeId);
       // A response may have brought newer keys or expulsions, which all other nodes need too.
-      if (this.#sent.keys !== trust.keys || this.#sent.expulsions !== trust.expulsions) {
-        this.#sent = { keys: trust.keys, expulsions: trust.expulsions, instances: new Set() };
-        tries.clear();
+      if (this.#lastSentState.keys !== trust.keys || this.#lastSentState.expulsions !== trust.expulsions) {
+        this.#lastSentState = { keys: trust.keys, expulsions: trust.expulsions, instances: new Set() };
+        triesByInstance.clear();
       }
-      const { instances, keys } = this.#sent;
-      const missing = this.#others().filter((member) => !instances.has(instanceKey(member)));
-      const due = missing.filter((member) => (tries.get(instanceKey(member)) ?? 0) < MAX_TRIES);
-      if (due.length === 0 || clock.now() >= endMs) return this.#outcome(instances);
-      for (const member of due) tries.set(instanceKey(member), (tries.get(instanceKey(member)) ?? 0) + 1);
-      for (const member of await this.#push(due, keys, endMs)) instances.add(instanceKey(member));
-      if (due.some((member) => !instances.has(instanceKey(member))))
-        await waitFor(undefined, { clock, ms: RETRY_MS, signal: this.#signal });
+      const { instances, keys } = this.#lastSentState;
+      const unreachedMembers = this.#otherMembers().filter((member) => !instances.has(instanceKey(member)));
+      const membersToTry = unreachedMembers.filter(
+        (member) => (triesByInstance.get(instanceKey(member)) ?? 0) < MAX_PUSH_TRIES,
+      );
+      if (membersToTry.length === 0 || clock.now() >= deadlineAt) return this.#summarizeChange(instances);
+      for (const member of membersToTry)
+        triesByInstance.set(instanceKey(member), (triesByInstance.get(instanceKey(member)) ?? 0) + 1);
+      for (const member of await this.#pushToMembers(membersToTry, keys, deadlineAt))
+        instances.add(instanceKey(member));
+      if (membersToTry.some((member) => !instances.has(instanceKey(member))))
+        await waitFor(undefined, { clock, ms: PUSH_RETRY_MS, signal: this.#signal });
     }
   }
 
-  #outcome(instances: ReadonlySet<string>): SecurityChange {
-    const others = this.#others();
-    const unreached = others.filter(
-      (member) => !instances.has(instanceKey(member)) || this.#unconfirmed.has(member.nodeId),
+  #summarizeChange(instances: ReadonlySet<string>): SecurityChange {
+    const otherMembers = this.#otherMembers();
+    const unreachedMembers = otherMembers.filter(
+      (member) => !instances.has(instanceKey(member)) || this.#unconfirmedIds.has(member.nodeId),
     );
-    return { confirmed: others.length - unreached.length, unreached: unreached.map(({ nodeId }) => nodeId).sort() };
+    return {
+      confirmed: otherMembers.length - unreachedMembers.length,
+      unreached: unreachedMembers.map(({ nodeId }) => nodeId).sort(),
+    };
   }
 
-  #others(): readonly NodeInfo[] {
+  #otherMembers(): readonly NodeInfo[] {
     const { trust, members, nodeId } = this.#options;
     return members().filter((member) => member.nodeId !== nodeId && !trust.isExpelled(member.nodeId));
   }
 
   /** Sends the keys to the given members. Returns the members that now have these or newer keys. */
-  async #push(members: readonly NodeInfo[], keys: Keyring | undefined, endMs: number): Promise<readonly NodeInfo[]> {
+  async #pushToMembers(
+    members: readonly NodeInfo[],
+    keys: Keyring | undefined,
+    endMs: number,
+  ): Promise<readonly NodeInfo[]> {
     const { push, runtime } = this.#options;
-    const queue = [...members];
-    const reached: NodeInfo[] = [];
-    const worker = async (): Promise<void> => {
+    const pendingMembers = [...members];
+    const reachedMembers: NodeInfo[] = [];
+    const pushLoop = async (): Promise<void> => {
       for (
-        let member = queue.shift();
+        let member = pendingMembers.shift();
         member && !this.#signal.aborted && runtime.clock.now() < endMs;
-        member = queue.shift()
+        member = pendingMembers.shift()
       ) {
         try {
           const response = await push(member);
           if (!keys || (response.keys && (response.keys.isConfigured || compareKeyrings(response.keys, keys) >= 0)))
-            reached.push(member);
-          if (isFollowed(this.#options.trust.expulsions, response.expulsions)) this.#unconfirmed.delete(member.nodeId);
-          else this.#unconfirmed.add(member.nodeId);
+            reachedMembers.push(member);
+          if (isFollowed(this.#options.trust.expulsions, response.expulsions))
+            this.#unconfirmedIds.delete(member.nodeId);
+          else this.#unconfirmedIds.add(member.nodeId);
         } catch (thrown) {
           const { message } = RpcError.from(thrown);
           runtime.logger.debug('sending the gossip key to a node failed', { nodeId: member.nodeId, reason: message });
         }
       }
     };
-    await Promise.all(Array.from({ length: PARALLEL_PUSHES }, worker));
-    return reached;
+    await Promise.all(Array.from({ length: PARALLEL_PUSHES }, pushLoop));
+    return reachedMembers;
   }
 }
 
@@ -431,16 +444,16 @@ function instanceKey({ nodeId, epoch }: NodeInfo): string {
   return `${epoch} ${nodeId}`;
 }
 
-function leftMeanwhile(nodeId: string): RpcError {
+function leftMeanwhileError(nodeId: string): RpcError {
   return new RpcError('CANCELLED', `Node ${nodeId} left while the gossip key was being changed`);
 }
 
-function readmittedMeanwhile(nodeId: string): RpcError {
+function readmittedError(nodeId: string): RpcError {
   const message = `Node ${JSON.stringify(nodeId)} was readmitted while it was being expelled: if you did not do that, find the node that did and expel both`;
   return new RpcError('FAILED_PRECONDITION', message);
 }
 
-function keptChanging({ unreached }: SecurityChange): RpcError {
+function keptChangingError({ unreached }: SecurityChange): RpcError {
   const advice =
     unreached.length === 0
       ? 'All nodes that answer follow the expulsions: try again, or find that node and expel it'
@@ -465,21 +478,21 @@ const MAX_ROTATIONS = 3;
  * How many steps a key rotation may take before it fails. It normally takes two, and a few more
  * while other nodes rotate too. Each step lasts a second or longer.
  */
-const MAX_ROUNDS = 40;
+const MAX_ADVANCE_ROUNDS = 40;
 const MAX_NAMES_IN_ERROR = 10;
 const PARALLEL_PUSHES = 8;
-const MAX_TRIES = 3;
-const RETRY_MS = 500;
-const SEND_MS = 30_000;
+const MAX_PUSH_TRIES = 3;
+const PUSH_RETRY_MS = 500;
+const SEND_TIMEOUT_MS = 30_000;
 const SEND_MS_PER_NODE = 10;
 const CHECK_EVERY_MS = 5_000;
 /**
  * A key rotation has stalled if it stays in one phase for this long. That is longer than a phase
  * takes even if some nodes do not respond.
  */
-const STUCK_MS = 45_000;
+const ROTATION_STUCK_MS = 45_000;
 /**
  * How long other nodes wait after an expulsion before they rotate the key themselves. This gives
  * the expelling node time to begin the rotation.
  */
-const EXPOSED_MS = 10_000;
+const MAX_KEY_EXPOSURE_MS = 10_000;

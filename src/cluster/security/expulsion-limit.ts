@@ -17,7 +17,7 @@ interface ExpulsionLimitOptions {
 }
 
 /** The peer that reports expulsions, and the state of the local node at that time. */
-interface ReportContext {
+interface ExpulsionReportContext {
   readonly from: string;
   /** The expulsions and readmissions that the local node has already accepted. */
   readonly known: readonly Expulsion[];
@@ -54,7 +54,7 @@ export class ExpulsionLimit {
    */
   readonly #firstReports = new Map<string, ReadonlySet<string>>();
   /** The unconfirmed expulsions that were accepted, and that count against the hourly limit. */
-  #counted: readonly CountedExpulsion[] = [];
+  #countedExpulsions: readonly CountedExpulsion[] = [];
   /**
    * The versions of the expulsions that were rejected because of the limit, by node id. They are
    * not accepted in the next hour either from a peer that merely passes them on. Otherwise the lies
@@ -70,39 +70,43 @@ export class ExpulsionLimit {
   /**
    * Splits the decisions that a peer has reported into those to accept and the rejected expulsions.
    */
-  filter(reported: readonly Expulsion[], context: ReportContext): FilteredExpulsions {
+  filter(reported: readonly Expulsion[], context: ExpulsionReportContext): FilteredExpulsions {
     const { from, known } = context;
     // Forget the confirmations of expelled nodes. Otherwise any member that turns malicious later
     // would already have the second confirmation that it needs.
     for (const { nodeId, isExpelled } of known) if (isExpelled) this.#confirmations.delete(nodeId);
     this.#recordReport(from, reported);
-    const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
-    const accepted: Expulsion[] = [];
-    const rejected: Expulsion[] = [];
+    const knownByNodeId = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
+    const acceptedExpulsions: Expulsion[] = [];
+    const rejectedExpulsions: Expulsion[] = [];
     for (const expulsion of reported) {
-      const own = held.get(expulsion.nodeId);
-      const isConfirmed = this.#isConfirmed(expulsion, own);
-      const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
-      if (isNew && !isConfirmed && !this.#tryAccept(expulsion, context)) rejected.push(expulsion);
+      const knownExpulsion = knownByNodeId.get(expulsion.nodeId);
+      const isConfirmed = this.#isConfirmed(expulsion, knownExpulsion);
+      const isNewExpulsion =
+        expulsion.isExpelled && !knownExpulsion?.isExpelled && expulsion.version >= (knownExpulsion?.version ?? 0);
+      if (isNewExpulsion && !isConfirmed && !this.#tryAccept(expulsion, context)) rejectedExpulsions.push(expulsion);
       // Ignore a readmission of a node that is not listed here. Its only effect would be to make
       // that node harder to expel.
-      else if (isNew || own !== undefined) accepted.push({ ...expulsion, isConfirmed });
+      else if (isNewExpulsion || knownExpulsion !== undefined) acceptedExpulsions.push({ ...expulsion, isConfirmed });
     }
     // Do not remember rejections while waiting for a seed. Those expulsions are only postponed, and
     // may be accepted later.
-    if (context.isWaitingForSeed && this.#isNew) return { accepted, rejected };
-    for (const { nodeId, version } of rejected)
+    if (context.isWaitingForSeed && this.#isNewNode)
+      return { accepted: acceptedExpulsions, rejected: rejectedExpulsions };
+    for (const { nodeId, version } of rejectedExpulsions)
       keepRecent(this.#rejectedVersions, {
         key: nodeId,
         value: Math.max(version, this.#rejectedVersions.get(nodeId) ?? 0),
-        limit: MAX_REJECTED,
+        limit: MAX_REJECTED_VERSIONS,
       });
-    return { accepted, rejected };
+    return { accepted: acceptedExpulsions, rejected: rejectedExpulsions };
   }
 
   /** The nodes that are expelled here only because the first and only peer so far has said so. */
   get unconfirmed(): readonly string[] {
-    return this.#isNew && this.#firstReports.size === 1 ? this.#counted.map(({ expulsion }) => expulsion.nodeId) : [];
+    return this.#isNewNode && this.#firstReports.size === 1
+      ? this.#countedExpulsions.map(({ expulsion }) => expulsion.nodeId)
+      : [];
   }
 
   /**
@@ -111,29 +115,30 @@ export class ExpulsionLimit {
    * expelled. Call this before {@link filter}.
    */
   revokeFromExpelledPeer(reported: readonly Expulsion[], from: string): readonly string[] {
-    if (!this.#isNew || this.#firstReports.has(from)) return [];
+    if (!this.#isNewNode || this.#firstReports.has(from)) return [];
     const isReportedExpelled = (name: string): boolean =>
       reported.some(({ nodeId, isExpelled }) => isExpelled && nodeId === name);
-    const revoked = this.#counted.filter(
+    const revokedExpulsions = this.#countedExpulsions.filter(
       (counted) => isReportedExpelled(counted.from) && !isReportedExpelled(counted.expulsion.nodeId),
     );
-    this.#counted = this.#counted.filter((counted) => !revoked.includes(counted));
-    return revoked.map(({ expulsion }) => expulsion.nodeId);
+    this.#countedExpulsions = this.#countedExpulsions.filter((counted) => !revokedExpulsions.includes(counted));
+    return revokedExpulsions.map(({ expulsion }) => expulsion.nodeId);
   }
 
-  get #isNew(): boolean {
+  get #isNewNode(): boolean {
     return this.#options.clock.now() < this.#newUntilMs;
   }
 
   #recordReport(from: string, reported: readonly Expulsion[]): void {
-    if (!this.#isNew) this.#firstReports.clear();
+    if (!this.#isNewNode) this.#firstReports.clear();
     else if (!this.#firstReports.has(from) && this.#firstReports.size < MAX_REPORTERS)
-      this.#firstReports.set(from, new Set(reported.filter(({ isExpelled }) => isExpelled).map(keyOf)));
-    const confirmed = reported.filter(({ isConfirmed }) => isConfirmed);
+      this.#firstReports.set(from, new Set(reported.filter(({ isExpelled }) => isExpelled).map(expulsionKey)));
+    const confirmedExpulsions = reported.filter(({ isConfirmed }) => isConfirmed);
     this.#confirmations.delete(from);
-    if (confirmed.length > 0) this.#confirmations.set(from, confirmed);
-    const [oldest] = this.#confirmations.keys();
-    if (this.#confirmations.size > MAX_REPORTERS && oldest !== undefined) this.#confirmations.delete(oldest);
+    if (confirmedExpulsions.length > 0) this.#confirmations.set(from, confirmedExpulsions);
+    const [oldestReporter] = this.#confirmations.keys();
+    if (this.#confirmations.size > MAX_REPORTERS && oldestReporter !== undefined)
+      this.#confirmations.delete(oldestReporter);
   }
 
   /**
@@ -141,13 +146,14 @@ export class ExpulsionLimit {
    * holds the opposite decision, only confirmations with a newer version count.
    */
   #isConfirmed({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
-    const isHeld = held?.isExpelled === isExpelled;
-    if (isHeld && held.isConfirmed) return true;
-    const minVersion = held === undefined || isHeld ? 0 : held.version + 1;
-    const isSame = (other: Expulsion): boolean =>
+    const isAlreadyKnown = held?.isExpelled === isExpelled;
+    if (isAlreadyKnown && held.isConfirmed) return true;
+    const minVersion = held === undefined || isAlreadyKnown ? 0 : held.version + 1;
+    const isSameDecision = (other: Expulsion): boolean =>
       other.nodeId === nodeId && other.isExpelled === isExpelled && other.version >= minVersion;
     return (
-      [...this.#confirmations.values()].filter((confirmed) => confirmed.some(isSame)).length >= REQUIRED_CONFIRMATIONS
+      [...this.#confirmations.values()].filter((confirmed) => confirmed.some(isSameDecision)).length >=
+      REQUIRED_CONFIRMATIONS
     );
   }
 
@@ -155,22 +161,27 @@ export class ExpulsionLimit {
    * Decides whether to accept an unconfirmed expulsion, and counts it against the hourly limit. A
    * node never accepts its own expulsion without confirmation.
    */
-  #tryAccept(expulsion: Expulsion, { from, known, isWaitingForSeed }: ReportContext): boolean {
+  #tryAccept(expulsion: Expulsion, { from, known, isWaitingForSeed }: ExpulsionReportContext): boolean {
     const { nodeId, version, isConfirmed } = expulsion;
     const { clock, isMember } = this.#options;
     if (nodeId === this.#options.nodeId) return false;
-    const counted = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
+    const countedExpulsion = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
     // Unconfirmed expulsions may fill only half of the list, so that confirmed expulsions always
     // fit.
     if (known.filter((other) => other.isExpelled && !other.isConfirmed).length >= MAX_EXPELLED) return false;
-    if (this.#isExempt(counted)) return true;
+    if (this.#isExempt(countedExpulsion)) return true;
     const isSecondHand = !isConfirmed && version <= (this.#rejectedVersions.get(nodeId) ?? -1);
-    if ((isSecondHand || (isWaitingForSeed && this.#isNew)) && this.#countReporters(expulsion) < REQUIRED_CONFIRMATIONS)
+    if (
+      (isSecondHand || (isWaitingForSeed && this.#isNewNode)) &&
+      this.#countReporters(expulsion) < REQUIRED_CONFIRMATIONS
+    )
       return false;
-    this.#counted = this.#counted.filter((other) => counted.atMs - other.atMs < PERIOD_MS && !this.#isExempt(other));
+    this.#countedExpulsions = this.#countedExpulsions.filter(
+      (other) => countedExpulsion.atMs - other.atMs < LIMIT_PERIOD_MS && !this.#isExempt(other),
+    );
     const isExpelledCaller = this.#firstReports.has(nodeId) && this.#countReporters(expulsion) > REQUIRED_CONFIRMATIONS;
-    if (this.#counted.length >= MAX_UNCONFIRMED_PER_PERIOD + Number(isExpelledCaller)) return false;
-    this.#counted = [...this.#counted, counted];
+    if (this.#countedExpulsions.length >= MAX_UNCONFIRMED_PER_PERIOD + Number(isExpelledCaller)) return false;
+    this.#countedExpulsions = [...this.#countedExpulsions, countedExpulsion];
     return true;
   }
 
@@ -184,7 +195,7 @@ export class ExpulsionLimit {
   }
 
   #countReporters(expulsion: Expulsion): number {
-    const key = keyOf(expulsion);
+    const key = expulsionKey(expulsion);
     return [...this.#firstReports.values()].filter((held) => held.has(key)).length;
   }
 }
@@ -197,14 +208,14 @@ interface CountedExpulsion {
   readonly wasMember: boolean;
 }
 
-function keyOf({ nodeId, version }: Expulsion): string {
+function expulsionKey({ nodeId, version }: Expulsion): string {
   return `${version} ${nodeId}`;
 }
 
 const REQUIRED_CONFIRMATIONS = 2;
 /** How many expulsions a node accepts per hour although fewer than two nodes confirm them. */
 const MAX_UNCONFIRMED_PER_PERIOD = 2;
-const PERIOD_MS = 3_600_000;
+const LIMIT_PERIOD_MS = 3_600_000;
 /**
  * How long a node counts as new. This is enough time to meet its cluster. The node cannot wait for
  * its seeds forever, because they may be gone permanently.
@@ -212,4 +223,4 @@ const PERIOD_MS = 3_600_000;
 const NEW_FOR_MS = 600_000;
 /** The most peers whose reports are remembered. Far fewer take part in expelling one node. */
 const MAX_REPORTERS = 256;
-const MAX_REJECTED = 4_096;
+const MAX_REJECTED_VERSIONS = 4_096;

@@ -31,17 +31,22 @@ export interface Expulsion {
 /** Merges two lists. The order of merges does not matter, so all nodes end with the same list. */
 export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]): readonly Expulsion[] {
   if (b.length === 0) return a;
-  const byNode = new Map(a.map((expulsion) => [expulsion.nodeId, expulsion]));
+  const expulsionsByNode = new Map(a.map((expulsion) => [expulsion.nodeId, expulsion]));
   for (const expulsion of b) {
-    const held = byNode.get(expulsion.nodeId);
-    byNode.set(expulsion.nodeId, held ? mergeExpulsion(held, expulsion) : expulsion);
+    const existingExpulsion = expulsionsByNode.get(expulsion.nodeId);
+    expulsionsByNode.set(
+      expulsion.nodeId,
+      existingExpulsion ? mergeExpulsion(existingExpulsion, expulsion) : expulsion,
+    );
   }
-  if (byNode.size <= MAX_KEPT_EXPULSIONS) return [...byNode.values()].sort(newestFirst);
+  if (expulsionsByNode.size <= MAX_KEPT_EXPULSIONS) return [...expulsionsByNode.values()].sort(newestFirst);
   // The list is too long. Drop readmissions first, because dropping an expulsion would let that
   // node back in. Then drop unconfirmed expulsions, which an attacker can invent with any version.
   const priorityOf = ({ isExpelled, isConfirmed }: Expulsion): number => (isExpelled ? 1 + Number(isConfirmed) : 0);
-  const byPriority = [...byNode.values()].sort((x, y) => priorityOf(y) - priorityOf(x) || newestFirst(x, y));
-  return byPriority.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
+  const sortedExpulsions = [...expulsionsByNode.values()].sort(
+    (x, y) => priorityOf(y) - priorityOf(x) || newestFirst(x, y),
+  );
+  return sortedExpulsions.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
 }
 
 /** Merges two entries about the same node. */
@@ -50,8 +55,8 @@ export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
   const [winner, loser] = compareAtOneVersion(a, b) >= 0 ? [a, b] : [b, a];
   return {
     ...winner,
-    fingerprints: union(a.fingerprints, b.fingerprints),
-    shared: union(a.shared, b.shared),
+    fingerprints: unionOfStrings(a.fingerprints, b.fingerprints),
+    shared: unionOfStrings(a.shared, b.shared),
     isConfirmed: winner.isConfirmed || (loser.isConfirmed && loser.isExpelled === winner.isExpelled),
   };
 }
@@ -76,8 +81,8 @@ export function findExpulsions(
  * Whether a peer with the list `theirs` has accepted every expulsion that the local node confirms.
  */
 export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsion[]): boolean {
-  const expelled = new Set(theirs.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId));
-  return ours.every(({ nodeId, isExpelled, isConfirmed }) => !isExpelled || !isConfirmed || expelled.has(nodeId));
+  const expelledIds = new Set(theirs.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId));
+  return ours.every(({ nodeId, isExpelled, isConfirmed }) => !isExpelled || !isConfirmed || expelledIds.has(nodeId));
 }
 
 /**
@@ -117,7 +122,7 @@ function compareText(a: string, b: string): number {
   return a === b ? 0 : a < b ? -1 : 1;
 }
 
-function union(a: readonly string[], b: readonly string[]): readonly string[] {
+function unionOfStrings(a: readonly string[], b: readonly string[]): readonly string[] {
   return [...new Set([...a, ...b])].sort().slice(0, MAX_FINGERPRINTS);
 }
 
@@ -143,7 +148,7 @@ export const COVER_CHARACTERS = 32;
  */
 export class CertificateBook {
   /** The last few certificate fingerprints of each node, newest last. */
-  readonly #byNode = new Map<string, readonly string[]>();
+  readonly #fingerprintsByNode = new Map<string, readonly string[]>();
   readonly #ownNodeId: string;
   readonly #ownFingerprint: () => string | undefined;
 
@@ -153,37 +158,45 @@ export class CertificateBook {
   }
 
   record(nodeId: string, fingerprint: string): void {
-    const shown = this.of(nodeId);
-    if (nodeId === this.#ownNodeId || shown.at(-1) === fingerprint) return;
-    this.#byNode.delete(nodeId);
-    this.#byNode.set(nodeId, [...shown.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS));
-    if (this.#byNode.size <= MAX_NODES) return;
-    const oldest = this.#byNode.keys().next();
-    if (!oldest.done) this.#byNode.delete(oldest.value);
+    const knownFingerprints = this.of(nodeId);
+    if (nodeId === this.#ownNodeId || knownFingerprints.at(-1) === fingerprint) return;
+    this.#fingerprintsByNode.delete(nodeId);
+    this.#fingerprintsByNode.set(
+      nodeId,
+      [...knownFingerprints.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS),
+    );
+    if (this.#fingerprintsByNode.size <= MAX_TRACKED_NODES) return;
+    const oldestNode = this.#fingerprintsByNode.keys().next();
+    if (!oldestNode.done) this.#fingerprintsByNode.delete(oldestNode.value);
   }
 
   /** The last few certificates of a node, newest last. */
   of(nodeId: string): readonly string[] {
-    return this.#byNode.get(nodeId) ?? [];
+    return this.#fingerprintsByNode.get(nodeId) ?? [];
   }
 
   /** Whether a node other than `nodeId` uses the certificate. */
   isShownByOther(fingerprint: string, nodeId: string): boolean {
     if (this.#ownNodeId !== nodeId && this.#ownFingerprint() === fingerprint) return true;
-    for (const [other, shown] of this.#byNode) if (other !== nodeId && shown.includes(fingerprint)) return true;
+    for (const [otherNodeId, fingerprints] of this.#fingerprintsByNode)
+      if (otherNodeId !== nodeId && fingerprints.includes(fingerprint)) return true;
     return false;
   }
 }
 
 /** Limits the memory for remembered certificates. This is more nodes than a cluster has members. */
-const MAX_NODES = 20_000;
+const MAX_TRACKED_NODES = 20_000;
 
 /** The error for calls of an expelled node. Its metadata identifies the expulsion. */
 export function expelledError({ nodeId, version, reason }: Pick<Expulsion, 'nodeId' | 'version' | 'reason'>): RpcError {
-  const why = reason === '' ? '' : `: ${reason}`;
-  return new RpcError('PERMISSION_DENIED', `Node ${JSON.stringify(nodeId)} was expelled from the cluster${why}`, {
-    metadata: { [VERSION_KEY]: String(version), [REASON_KEY]: Buffer.from(reason) },
-  });
+  const reasonSuffix = reason === '' ? '' : `: ${reason}`;
+  return new RpcError(
+    'PERMISSION_DENIED',
+    `Node ${JSON.stringify(nodeId)} was expelled from the cluster${reasonSuffix}`,
+    {
+      metadata: { [EXPULSION_VERSION_KEY]: String(version), [EXPULSION_REASON_KEY]: Buffer.from(reason) },
+    },
+  );
 }
 
 /**
@@ -205,14 +218,14 @@ export function asExpelled(error: RpcError): RpcError {
 export function expulsionIn(error: RpcError): Pick<Expulsion, 'version' | 'reason'> | undefined {
   const { code, metadata } = error;
   if (code !== 'PERMISSION_DENIED') return undefined;
-  const version = Number(metadataText(metadata, VERSION_KEY) ?? Number.NaN);
+  const version = Number(metadataText(metadata, EXPULSION_VERSION_KEY) ?? Number.NaN);
   if (!Number.isSafeInteger(version)) return undefined;
-  const reason = metadata[REASON_KEY];
+  const reason = metadata[EXPULSION_REASON_KEY];
   return {
     version,
     reason: reason instanceof Uint8Array ? Buffer.from(reason).toString().slice(0, MAX_REASON_CHARACTERS) : '',
   };
 }
 
-const VERSION_KEY = 'rpcnet-expulsion';
-const REASON_KEY = 'rpcnet-expulsion-reason';
+const EXPULSION_VERSION_KEY = 'rpcnet-expulsion';
+const EXPULSION_REASON_KEY = 'rpcnet-expulsion-reason';

@@ -39,19 +39,19 @@ export class GossipCipher {
    * The keys in use, followed by former keys. A former key decrypts nothing. Its replay windows are
    * kept, so that old datagrams cannot be replayed if the key comes into use again.
    */
-  #keys: InstalledKey[] = [];
+  #installedKeys: InstalledKey[] = [];
   /** The keys in use. The first key encrypts, and all of them decrypt. */
   #activeKeys: readonly InstalledKey[] = [];
-  #session: Buffer = randomBytes(SESSION_BYTES);
+  #sessionId: Buffer = randomBytes(SESSION_ID_BYTES);
   #sessionKey: Buffer | undefined;
-  #counter = 0;
-  readonly #refusals: Partial<Record<CipherRefusal, number>> = {};
+  #packetCounter = 0;
+  readonly #refusalCounts: Partial<Record<CipherRefusal, number>> = {};
   /**
    * How many keys were derived for unknown sessions in the current second. This is limited, because
    * any garbage datagram can cause a derivation.
    */
-  #unknownTries = 0;
-  #unknownSecond = 0;
+  #unknownSessionTries = 0;
+  #unknownTriesSecond = 0;
 
   constructor(clusterName: string) {
     this.#clusterName = clusterName;
@@ -65,28 +65,28 @@ export class GossipCipher {
 
   /** From now on, encrypts with the first of these keys and decrypts with the first two. */
   use(keys: readonly GossipKey[]): void {
-    const [sealing] = keys;
-    if (sealing === undefined) return;
-    const before = this.key;
+    const [sealingKey] = keys;
+    if (sealingKey === undefined) return;
+    const previousKey = this.key;
     // A duplicate key would have its own replay windows, and accept each datagram twice.
-    const different = keys.filter((key, i) => keys.findIndex((other) => isSameKey(other, key)) === i);
-    const used = different.slice(0, MAX_ACTIVE_KEYS).map((key) => this.#findOrInstall(key));
-    this.#activeKeys = used;
-    this.#keys = [...used, ...this.#keys.filter((installed) => !used.includes(installed))].slice(
-      0,
-      MAX_REMEMBERED_KEYS,
-    );
-    if (!before || !isSameKey(before, sealing))
-      this.#sessionKey = deriveSessionKey(sealing, this.#clusterName, this.#session);
+    const distinctKeys = keys.filter((key, i) => keys.findIndex((other) => isSameKey(other, key)) === i);
+    const keysInUse = distinctKeys.slice(0, MAX_ACTIVE_KEYS).map((key) => this.#findOrInstall(key));
+    this.#activeKeys = keysInUse;
+    this.#installedKeys = [
+      ...keysInUse,
+      ...this.#installedKeys.filter((installed) => !keysInUse.includes(installed)),
+    ].slice(0, MAX_REMEMBERED_KEYS);
+    if (!previousKey || !isSameKey(previousKey, sealingKey))
+      this.#sessionKey = deriveSessionKey(sealingKey, this.#clusterName, this.#sessionId);
   }
 
   #findOrInstall(key: GossipKey): InstalledKey {
-    return this.#keys.find((installed) => isSameKey(installed.key, key)) ?? { key, sessions: new Map() };
+    return this.#installedKeys.find((installed) => isSameKey(installed.key, key)) ?? { key, sessions: new Map() };
   }
 
   /** Encrypts a datagram. Returns undefined if there is no key yet. */
   seal(plaintext: Uint8Array): Buffer | undefined {
-    return this.#seal(VERSION, plaintext);
+    return this.#sealPacket(PACKET_VERSION, plaintext);
   }
 
   /**
@@ -95,91 +95,94 @@ export class GossipCipher {
    * datagram is just a recent duplicate.
    */
   sealNotice(packet: Uint8Array): Buffer | undefined {
-    const body = Buffer.from(packet.subarray(2, HEADER_BYTES));
-    const name = body.toString('latin1', 0, SESSION_BYTES);
-    const highest = Math.max(...this.#activeKeys.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1));
-    if (highest - Number(body.readBigUInt64LE(SESSION_BYTES)) < WINDOW) return undefined;
-    body.writeBigUInt64LE(BigInt(Math.min(highest, Number.MAX_SAFE_INTEGER)), SESSION_BYTES);
-    return this.#seal(NOTICE, body);
+    const noticeBody = Buffer.from(packet.subarray(2, HEADER_BYTES));
+    const name = noticeBody.toString('latin1', 0, SESSION_ID_BYTES);
+    const highestCounter = Math.max(
+      ...this.#activeKeys.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1),
+    );
+    if (highestCounter - Number(noticeBody.readBigUInt64LE(SESSION_ID_BYTES)) < REPLAY_WINDOW_SIZE) return undefined;
+    noticeBody.writeBigUInt64LE(BigInt(Math.min(highestCounter, Number.MAX_SAFE_INTEGER)), SESSION_ID_BYTES);
+    return this.#sealPacket(REPLAY_NOTICE_MARKER, noticeBody);
   }
 
-  #seal(version: number, plaintext: Uint8Array): Buffer | undefined {
+  #sealPacket(version: number, plaintext: Uint8Array): Buffer | undefined {
     const { key } = this;
     if (!key || !this.#sessionKey) return undefined;
     const header = Buffer.allocUnsafe(HEADER_BYTES);
     header[0] = version;
     header[1] = key.id;
-    this.#session.copy(header, 2);
-    header.writeBigUInt64LE(BigInt(this.#counter++), 10);
+    this.#sessionId.copy(header, 2);
+    header.writeBigUInt64LE(BigInt(this.#packetCounter++), 10);
     const cipher = createCipheriv('aes-256-gcm', this.#sessionKey, nonceOf(header));
     cipher.setAAD(Buffer.concat([header, this.#aadSuffix]));
-    const body = cipher.update(plaintext);
+    const ciphertext = cipher.update(plaintext);
     cipher.final();
-    return Buffer.concat([header, body, cipher.getAuthTag()]);
+    return Buffer.concat([header, ciphertext, cipher.getAuthTag()]);
   }
 
   /** Counts of refused datagrams. */
   get refusals(): Readonly<Partial<Record<CipherRefusal, number>>> {
-    return this.#refusals;
+    return this.#refusalCounts;
   }
 
   /** Decrypts a datagram, or returns why it was refused. `now` is in milliseconds. */
   open(packet: Uint8Array, now: number): Buffer | CipherRefusal {
-    const outcome = this.#open(packet, now);
-    if (typeof outcome === 'string') this.#refusals[outcome] = (this.#refusals[outcome] ?? 0) + 1;
+    const outcome = this.#openPacket(packet, now);
+    if (typeof outcome === 'string') this.#refusalCounts[outcome] = (this.#refusalCounts[outcome] ?? 0) + 1;
     return outcome;
   }
 
-  #open(packet: Uint8Array, now: number): Buffer | CipherRefusal {
+  #openPacket(packet: Uint8Array, now: number): Buffer | CipherRefusal {
     // Check the size first. Node.js delivers up to 32 datagrams in a row, and a datagram of 64 KB
     // can take 6 ms to process.
     if (packet.length < OVERHEAD_BYTES || packet.length > OVERHEAD_BYTES + MAX_DATAGRAM_BYTES) return 'size';
-    if (packet[0] !== VERSION && packet[0] !== NOTICE) return 'version';
-    const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength);
-    if (bytes.subarray(2, 2 + SESSION_BYTES).equals(this.#session)) return 'ownEcho';
+    if (packet[0] !== PACKET_VERSION && packet[0] !== REPLAY_NOTICE_MARKER) return 'version';
+    const packetBytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength);
+    if (packetBytes.subarray(2, 2 + SESSION_ID_BYTES).equals(this.#sessionId)) return 'ownEcho';
     let refusal: CipherRefusal = 'unknownKey';
     // Two keys may share an id, so try both.
-    for (const installed of this.#activeKeys) {
-      if (installed.key.id !== packet[1]) continue;
-      const outcome = this.#openWith(installed, bytes, now);
+    for (const installedKey of this.#activeKeys) {
+      if (installedKey.key.id !== packet[1]) continue;
+      const outcome = this.#openWithKey(installedKey, packetBytes, now);
       if (typeof outcome !== 'string' || outcome === 'notice') return outcome;
       refusal = outcome;
     }
     return refusal;
   }
 
-  #openWith(installed: InstalledKey, bytes: Buffer, now: number): Buffer | CipherRefusal {
-    const name = bytes.toString('latin1', 2, 2 + SESSION_BYTES);
-    const counter = Number(bytes.readBigUInt64LE(10));
+  #openWithKey(installed: InstalledKey, bytes: Buffer, now: number): Buffer | CipherRefusal {
+    const name = bytes.toString('latin1', 2, 2 + SESSION_ID_BYTES);
+    const packetCounter = Number(bytes.readBigUInt64LE(10));
     let session = installed.sessions.get(name);
     if (!session) {
       // After a key rotation, every session is unknown to the new key. Sessions that are known from
       // an earlier key bypass the rate limit, so that a flood of garbage cannot lock them out.
-      const isKnown = this.#keys.some(({ sessions }) => sessions.has(name));
-      if (!isKnown && !this.#mayTryUnknown(now)) return 'tooManyUnknown';
-      const key = deriveSessionKey(installed.key, this.#clusterName, bytes.subarray(2, 2 + SESSION_BYTES));
+      const isKnownSession = this.#installedKeys.some(({ sessions }) => sessions.has(name));
+      if (!isKnownSession && !this.#mayTryUnknown(now)) return 'tooManyUnknown';
+      const key = deriveSessionKey(installed.key, this.#clusterName, bytes.subarray(2, 2 + SESSION_ID_BYTES));
       session = { key, window: new ReplayWindow() };
       // Store the session before authenticating, so that forged datagrams of a known session cost
       // only one key derivation.
-      if (isKnown) remember(installed.sessions, name, session);
+      if (isKnownSession) rememberSession(installed.sessions, name, session);
     }
     // Skip the replay check for a notice, which reports a forged counter. The counter of the
     // notice's own sender may have been forged too, and replaying a notice has no effect.
-    const isNotice = bytes[0] === NOTICE;
-    if (!isNotice && !session.window.isFresh(counter)) return 'replayed';
+    const isReplayNotice = bytes[0] === REPLAY_NOTICE_MARKER;
+    if (!isReplayNotice && !session.window.isFresh(packetCounter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);
     if (!plaintext) return 'notAuthentic';
-    if (isNotice) return this.#handleNotice(plaintext);
-    session.window.accept(counter);
-    remember(installed.sessions, name, session);
+    if (isReplayNotice) return this.#handleNotice(plaintext);
+    session.window.accept(packetCounter);
+    rememberSession(installed.sessions, name, session);
     return plaintext;
   }
 
   #handleNotice(body: Buffer): 'notice' {
-    const isOwn = body.length >= NOTICE_BYTES && body.subarray(0, SESSION_BYTES).equals(this.#session);
-    if (this.key && isOwn && body.readBigUInt64LE(SESSION_BYTES) >= this.#counter) {
-      this.#session = randomBytes(SESSION_BYTES);
-      this.#sessionKey = deriveSessionKey(this.key, this.#clusterName, this.#session);
+    const isOwnSession =
+      body.length >= REPLAY_NOTICE_BYTES && body.subarray(0, SESSION_ID_BYTES).equals(this.#sessionId);
+    if (this.key && isOwnSession && body.readBigUInt64LE(SESSION_ID_BYTES) >= this.#packetCounter) {
+      this.#sessionId = randomBytes(SESSION_ID_BYTES);
+      this.#sessionKey = deriveSessionKey(this.key, this.#clusterName, this.#sessionId);
     }
     return 'notice';
   }
@@ -188,8 +191,8 @@ export class GossipCipher {
     const header = bytes.subarray(0, HEADER_BYTES);
     const decipher = createDecipheriv('aes-256-gcm', key, nonceOf(header));
     decipher.setAAD(Buffer.concat([header, this.#aadSuffix]));
-    decipher.setAuthTag(bytes.subarray(bytes.length - TAG_BYTES));
-    const plaintext = decipher.update(bytes.subarray(HEADER_BYTES, bytes.length - TAG_BYTES));
+    decipher.setAuthTag(bytes.subarray(bytes.length - AUTH_TAG_BYTES));
+    const plaintext = decipher.update(bytes.subarray(HEADER_BYTES, bytes.length - AUTH_TAG_BYTES));
     try {
       decipher.final();
       return plaintext;
@@ -200,32 +203,32 @@ export class GossipCipher {
   }
 
   #mayTryUnknown(now: number): boolean {
-    const second = Math.floor(now / 1000);
-    if (second !== this.#unknownSecond) {
-      this.#unknownSecond = second;
-      this.#unknownTries = 0;
+    const currentSecond = Math.floor(now / 1000);
+    if (currentSecond !== this.#unknownTriesSecond) {
+      this.#unknownTriesSecond = currentSecond;
+      this.#unknownSessionTries = 0;
     }
-    return this.#unknownTries++ < MAX_UNKNOWN_PER_SECOND;
+    return this.#unknownSessionTries++ < MAX_UNKNOWN_PER_SECOND;
   }
 }
 
 /** A key with the sessions that used it, least recently used first. */
 interface InstalledKey {
   readonly key: GossipKey;
-  readonly sessions: Map<string, Session>;
+  readonly sessions: Map<string, CipherSession>;
 }
 
-interface Session {
+interface CipherSession {
   readonly key: Buffer;
   readonly window: ReplayWindow;
 }
 
-function remember(sessions: Map<string, Session>, name: string, session: Session): void {
+function rememberSession(sessions: Map<string, CipherSession>, name: string, session: CipherSession): void {
   sessions.delete(name);
   sessions.set(name, session);
   if (sessions.size <= MAX_SESSIONS) return;
-  const oldest = sessions.keys().next();
-  if (!oldest.done) sessions.delete(oldest.value);
+  const oldestSession = sessions.keys().next();
+  if (!oldestSession.done) sessions.delete(oldestSession.value);
 }
 
 /**
@@ -233,8 +236,8 @@ function remember(sessions: Map<string, Session>, name: string, session: Session
  * safe nonce.
  */
 function deriveSessionKey(key: GossipKey, clusterName: string, session: Uint8Array): Buffer {
-  const info = Buffer.concat([Buffer.from('rpcnet gossip 1'), session]);
-  return Buffer.from(hkdfSync('sha256', key.secret, Buffer.from(clusterName), info, GOSSIP_KEY_BYTES));
+  const hkdfInfo = Buffer.concat([Buffer.from('rpcnet gossip 1'), session]);
+  return Buffer.from(hkdfSync('sha256', key.secret, Buffer.from(clusterName), hkdfInfo, GOSSIP_KEY_BYTES));
 }
 
 function nonceOf(header: Buffer): Buffer {
@@ -243,19 +246,19 @@ function nonceOf(header: Buffer): Buffer {
   return nonce;
 }
 
-const VERSION = 1;
+const PACKET_VERSION = 1;
 /**
  * The first byte of a control message that reports a replayed counter. A gossip datagram has its
  * version there.
  */
-const NOTICE = 0x81;
-const NOTICE_BYTES = 16;
-const SESSION_BYTES = 8;
+const REPLAY_NOTICE_MARKER = 0x81;
+const REPLAY_NOTICE_BYTES = 16;
+const SESSION_ID_BYTES = 8;
 const HEADER_BYTES = 18;
-const TAG_BYTES = 16;
+const AUTH_TAG_BYTES = 16;
 
 /** Bytes that encryption adds to a datagram. */
-export const OVERHEAD_BYTES: number = HEADER_BYTES + TAG_BYTES;
+export const OVERHEAD_BYTES: number = HEADER_BYTES + AUTH_TAG_BYTES;
 
 const MAX_ACTIVE_KEYS = 2;
 const MAX_REMEMBERED_KEYS = 4;
@@ -274,55 +277,55 @@ const MAX_UNKNOWN_PER_SECOND = 2_000;
  * most senders never need it.
  */
 export class ReplayWindow {
-  #words: Uint32Array | undefined;
+  #seenBitmap: Uint32Array | undefined;
   /** The highest counter seen, or -1 before the first datagram. */
-  #highest = -1;
+  #highestCounter = -1;
 
   get highest(): number {
-    return this.#highest;
+    return this.#highestCounter;
   }
 
   /** Whether a datagram with this counter may be accepted. */
   isFresh(counter: number): boolean {
-    if (counter > this.#highest) return true;
-    if (this.#highest - counter >= WINDOW) return false;
-    if (this.#words === undefined) return counter !== this.#highest;
-    return ((this.#words[wordOf(counter)] as number) & bitOf(counter)) === 0;
+    if (counter > this.#highestCounter) return true;
+    if (this.#highestCounter - counter >= REPLAY_WINDOW_SIZE) return false;
+    if (this.#seenBitmap === undefined) return counter !== this.#highestCounter;
+    return ((this.#seenBitmap[wordIndexOf(counter)] as number) & bitMaskOf(counter)) === 0;
   }
 
   /** Marks the counter of an authentic datagram as seen. */
   accept(counter: number): void {
-    if (this.#highest === -1 || counter - this.#highest >= WINDOW) {
-      this.#words = undefined;
-      this.#highest = counter;
+    if (this.#highestCounter === -1 || counter - this.#highestCounter >= REPLAY_WINDOW_SIZE) {
+      this.#seenBitmap = undefined;
+      this.#highestCounter = counter;
       return;
     }
-    this.#words ??= ringWith(this.#highest);
-    const words = this.#words;
-    if (counter > this.#highest) {
-      const from = Math.floor(this.#highest / 32);
-      const steps = Math.floor(counter / 32) - from;
-      for (let i = 1; i <= steps; i++) words[(from + i) % WORDS] = 0;
-      this.#highest = counter;
+    this.#seenBitmap ??= bitmapWithCounter(this.#highestCounter);
+    const seenBitmap = this.#seenBitmap;
+    if (counter > this.#highestCounter) {
+      const highestWordIndex = Math.floor(this.#highestCounter / 32);
+      const wordsToAdvance = Math.floor(counter / 32) - highestWordIndex;
+      for (let i = 1; i <= wordsToAdvance; i++) seenBitmap[(highestWordIndex + i) % BITMAP_WORD_COUNT] = 0;
+      this.#highestCounter = counter;
     }
-    words[wordOf(counter)] = (words[wordOf(counter)] as number) | bitOf(counter);
+    seenBitmap[wordIndexOf(counter)] = (seenBitmap[wordIndexOf(counter)] as number) | bitMaskOf(counter);
   }
 }
 
-function ringWith(counter: number): Uint32Array {
-  const words = new Uint32Array(WORDS);
-  words[wordOf(counter)] = bitOf(counter);
-  return words;
+function bitmapWithCounter(counter: number): Uint32Array {
+  const seenBitmap = new Uint32Array(BITMAP_WORD_COUNT);
+  seenBitmap[wordIndexOf(counter)] = bitMaskOf(counter);
+  return seenBitmap;
 }
 
-function wordOf(counter: number): number {
-  return Math.floor(counter / 32) % WORDS;
+function wordIndexOf(counter: number): number {
+  return Math.floor(counter / 32) % BITMAP_WORD_COUNT;
 }
 
-function bitOf(counter: number): number {
+function bitMaskOf(counter: number): number {
   return 1 << (counter % 32);
 }
 
-const WINDOW = 1024;
+const REPLAY_WINDOW_SIZE = 1024;
 /** The ring has one word more than the window needs, because whole words are cleared at a time. */
-const WORDS = WINDOW / 32 + 1;
+const BITMAP_WORD_COUNT = REPLAY_WINDOW_SIZE / 32 + 1;

@@ -12,14 +12,14 @@ import { type Metadata, metadataText } from '../../rpc/wire/metadata.ts';
 /** Verifies that callers have a join token. */
 export class JoinTokens {
   readonly #tokens: readonly string[];
-  readonly #fingerprints: (peer: Peer) => readonly string[];
+  readonly #fingerprintsOf: (peer: Peer) => readonly string[];
 
   /**
    * `fingerprints` returns the fingerprints of the server certificates that a caller may have seen.
    */
   constructor(tokens: readonly string[], fingerprints: (peer: Peer) => readonly string[]) {
     this.#tokens = tokens;
-    this.#fingerprints = fingerprints;
+    this.#fingerprintsOf = fingerprints;
   }
 
   /**
@@ -29,9 +29,9 @@ export class JoinTokens {
   respond({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
     if (proof === undefined || this.#tokens.length === 0) return undefined;
-    const fingerprints = this.#fingerprints(peer);
+    const fingerprints = this.#fingerprintsOf(peer);
     for (const token of this.#tokens) {
-      const fingerprint = fingerprints.find((one) => isSame(proof, proofOf(token, 'caller', one)));
+      const fingerprint = fingerprints.find((one) => isSameProof(proof, proofOf(token, 'caller', one)));
       if (fingerprint !== undefined) return proofOf(token, 'server', fingerprint);
     }
     return undefined;
@@ -48,7 +48,7 @@ export function proofFor({ certificate }: Peer, token: string): Metadata {
 
 /** Whether the server's response proves that it has the join token. */
 export function isProofBy({ certificate }: Peer, token: string, response: string): boolean {
-  return certificate !== undefined && isSame(response, proofOf(token, 'server', certificate.fingerprint256));
+  return certificate !== undefined && isSameProof(response, proofOf(token, 'server', certificate.fingerprint256));
 }
 
 /** Metadata key of a caller's proof. */
@@ -61,7 +61,7 @@ function proofOf(token: string, role: 'caller' | 'server', fingerprint: string):
   return createHmac('sha256', token).update(`rpcnet join ${role} ${fingerprint}`).digest('hex');
 }
 
-function isSame(given: string, expected: string): boolean {
-  const [a, b] = [Buffer.from(given), Buffer.from(expected)];
-  return a.length === b.length && timingSafeEqual(a, b);
+function isSameProof(given: string, expected: string): boolean {
+  const [givenBytes, expectedBytes] = [Buffer.from(given), Buffer.from(expected)];
+  return givenBytes.length === expectedBytes.length && timingSafeEqual(givenBytes, expectedBytes);
 }

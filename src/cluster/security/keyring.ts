@@ -73,9 +73,9 @@ export function configuredKeyring(key: GossipKey, other: GossipKey | undefined):
  * hashes of guessed keys.
  */
 export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
-  const hashed = ({ secret }: GossipKey): GossipKey =>
+  const toHashedKey = ({ secret }: GossipKey): GossipKey =>
     gossipKey(createHmac('sha256', secret).update(`rpcnet join ${salt}`).digest());
-  return { ...keyring, key: hashed(keyring.key), previous: keyring.previous && hashed(keyring.previous) };
+  return { ...keyring, key: toHashedKey(keyring.key), previous: keyring.previous && toHashedKey(keyring.previous) };
 }
 
 /** The first step of a rotation: adds a new key, which no node encrypts with yet. */
@@ -120,8 +120,8 @@ export function canTalk(a: Keyring, b: Keyring): boolean {
 }
 
 function canRead(reader: Keyring, writer: Keyring): boolean {
-  const [encrypting] = validKeys(writer);
-  return validKeys(reader).some((key) => isSameKey(key, encrypting));
+  const [encryptingKey] = validKeys(writer);
+  return validKeys(reader).some((key) => isSameKey(key, encryptingKey));
 }
 
 /**
@@ -131,8 +131,8 @@ function canRead(reader: Keyring, writer: Keyring): boolean {
 export function compareKeyrings(a: Keyring, b: Keyring): number {
   if (a.generation !== b.generation) return a.generation - b.generation;
   if (a.phase !== b.phase) return PHASES.indexOf(a.phase) - PHASES.indexOf(b.phase);
-  const bySecret = compareSecrets(b.key, a.key) || compareSecrets(b.previous, a.previous);
-  if (bySecret !== 0) return bySecret;
+  const secretOrder = compareSecrets(b.key, a.key) || compareSecrets(b.previous, a.previous);
+  if (secretOrder !== 0) return secretOrder;
   if (a.madeFor !== b.madeFor) return a.madeFor < b.madeFor ? -1 : 1;
   if (a.clusterId !== b.clusterId) return a.clusterId < b.clusterId ? -1 : 1;
   return Number(a.isConfigured) - Number(b.isConfigured);

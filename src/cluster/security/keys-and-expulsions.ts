@@ -30,11 +30,11 @@ export const NOTHING_TO_SHARE: KeysAndExpulsions = { keys: undefined, keyAgeMs: 
  * Encodes the keys and expulsions with a length prefix, so that newer versions can append fields.
  */
 export function writeKeysAndExpulsions(writer: ByteWriter, state: KeysAndExpulsions): void {
-  const inner = new ByteWriter(256);
-  writeKeys(inner, state);
-  inner.writeVarint(state.expulsions.length);
-  for (const expulsion of state.expulsions) writeExpulsion(inner, expulsion);
-  writer.writeBytes(inner.take());
+  const sectionWriter = new ByteWriter(256);
+  writeKeys(sectionWriter, state);
+  sectionWriter.writeVarint(state.expulsions.length);
+  for (const expulsion of state.expulsions) writeExpulsion(sectionWriter, expulsion);
+  writer.writeBytes(sectionWriter.take());
 }
 
 /**
@@ -42,18 +42,18 @@ export function writeKeysAndExpulsions(writer: ByteWriter, state: KeysAndExpulsi
  * @throws MalformedBytesError for anything that no correct node writes.
  */
 export function readKeysAndExpulsions(reader: ByteReader): KeysAndExpulsions {
-  const inner = new ByteReader(reader.readBytesView());
-  const { keys, keyAgeMs } = readKeys(inner);
-  const count = inner.readCount(MIN_EXPULSION_BYTES);
-  if (count > MAX_KEPT_EXPULSIONS)
-    throw new MalformedBytesError(`${count} expulsions, at most ${MAX_KEPT_EXPULSIONS} are allowed`);
+  const sectionReader = new ByteReader(reader.readBytesView());
+  const { keys, keyAgeMs } = readKeys(sectionReader);
+  const expulsionCount = sectionReader.readCount(MIN_EXPULSION_BYTES);
+  if (expulsionCount > MAX_KEPT_EXPULSIONS)
+    throw new MalformedBytesError(`${expulsionCount} expulsions, at most ${MAX_KEPT_EXPULSIONS} are allowed`);
   const expulsions: Expulsion[] = [];
-  for (let i = 0; i < count; i++) expulsions.push(readExpulsion(inner));
+  for (let i = 0; i < expulsionCount; i++) expulsions.push(readExpulsion(sectionReader));
   return { keys, keyAgeMs, expulsions };
 }
 
 function writeKeys(writer: ByteWriter, { keys, keyAgeMs }: KeysAndExpulsions): void {
-  writer.writeUint8(keys === undefined ? ABSENT : keys.isConfigured ? CONFIGURED : ROTATING);
+  writer.writeUint8(keys === undefined ? KEY_KIND_ABSENT : keys.isConfigured ? KEY_KIND_CONFIGURED : KEY_KIND_ROTATING);
   if (keys === undefined) return;
   writer.writeVarint(keys.generation);
   writer.writeUint8(PHASES.indexOf(keys.phase));
@@ -61,23 +61,31 @@ function writeKeys(writer: ByteWriter, { keys, keyAgeMs }: KeysAndExpulsions): v
   if (keys.previous !== undefined) writeKey(writer, keys.previous);
   writer.writeString(keys.madeFor);
   writer.writeString(keys.clusterId);
-  writer.writeVarint(Math.min(MAX_COUNTER, Math.max(0, Math.floor(keyAgeMs))));
+  writer.writeVarint(Math.min(MAX_VERSION_COUNTER, Math.max(0, Math.floor(keyAgeMs))));
 }
 
 function readKeys(reader: ByteReader): Pick<KeysAndExpulsions, 'keys' | 'keyAgeMs'> {
   const keyKind = reader.readUint8();
-  if (keyKind === ABSENT) return NOTHING_TO_SHARE;
-  if (keyKind !== ROTATING && keyKind !== CONFIGURED)
+  if (keyKind === KEY_KIND_ABSENT) return NOTHING_TO_SHARE;
+  if (keyKind !== KEY_KIND_ROTATING && keyKind !== KEY_KIND_CONFIGURED)
     throw new MalformedBytesError(`expected gossip keys or none, got mark ${keyKind}`);
-  const generation = readLimited(reader, 'generation of a gossip key', MAX_COUNTER);
+  const generation = readBoundedNumber(reader, 'generation of a gossip key', MAX_VERSION_COUNTER);
   const phase = PHASES[reader.readUint8()];
   if (phase === undefined) throw new MalformedBytesError('the phase of a gossip key is unknown');
   const key = readKey(reader);
-  const previous = phase === 'settled' ? undefined : readKey(reader);
-  const madeFor = readText(reader, COVER_CHARACTERS);
-  const clusterId = readText(reader, 2 * CLUSTER_ID_BYTES);
+  const previousKey = phase === 'settled' ? undefined : readKey(reader);
+  const expulsionsHash = readBoundedString(reader, COVER_CHARACTERS);
+  const clusterId = readBoundedString(reader, 2 * CLUSTER_ID_BYTES);
   return {
-    keys: { clusterId, generation, phase, key, previous, madeFor, isConfigured: keyKind === CONFIGURED },
+    keys: {
+      clusterId,
+      generation,
+      phase,
+      key,
+      previous: previousKey,
+      madeFor: expulsionsHash,
+      isConfigured: keyKind === KEY_KIND_CONFIGURED,
+    },
     keyAgeMs: reader.readVarint(),
   };
 }
@@ -88,73 +96,75 @@ function writeKey(writer: ByteWriter, { id, secret }: GossipKey): void {
 }
 
 function readKey(reader: ByteReader): GossipKey {
-  const id = reader.readUint8();
+  const keyId = reader.readUint8();
   const key = gossipKey(Uint8Array.from(reader.readRawView(GOSSIP_KEY_BYTES)));
   // The id is derived from the secret. If this node used a wrong id, other nodes would drop its
   // datagrams as encrypted with an unknown key.
-  if (key.id !== id) throw new MalformedBytesError(`the gossip key has id ${key.id}, not ${id}`);
+  if (key.id !== keyId) throw new MalformedBytesError(`the gossip key has id ${key.id}, not ${keyId}`);
   return key;
 }
 
 function writeExpulsion(writer: ByteWriter, expulsion: Expulsion): void {
   writer.writeString(expulsion.nodeId);
   writer.writeVarint(expulsion.version);
-  writer.writeUint8((expulsion.isExpelled ? EXPELLED : 0) | (expulsion.isConfirmed ? CONFIRMED : 0));
+  writer.writeUint8((expulsion.isExpelled ? EXPELLED_FLAG : 0) | (expulsion.isConfirmed ? CONFIRMED_FLAG : 0));
   writer.writeString(expulsion.reason);
-  writeTexts(writer, expulsion.fingerprints);
-  writeTexts(writer, expulsion.shared);
+  writeStringList(writer, expulsion.fingerprints);
+  writeStringList(writer, expulsion.shared);
 }
 
 function readExpulsion(reader: ByteReader): Expulsion {
   const nodeId = readNodeId(reader);
-  const version = readLimited(reader, 'version of an expulsion', MAX_COUNTER);
+  const version = readBoundedNumber(reader, 'version of an expulsion', MAX_VERSION_COUNTER);
   const flags = reader.readUint8();
   return {
     nodeId,
     version,
-    isExpelled: (flags & EXPELLED) !== 0,
-    isConfirmed: (flags & CONFIRMED) !== 0,
-    reason: readText(reader, MAX_REASON_CHARACTERS),
+    isExpelled: (flags & EXPELLED_FLAG) !== 0,
+    isConfirmed: (flags & CONFIRMED_FLAG) !== 0,
+    reason: readBoundedString(reader, MAX_REASON_CHARACTERS),
     fingerprints: readFingerprints(reader),
     shared: readFingerprints(reader),
   };
 }
 
-function writeTexts(writer: ByteWriter, texts: readonly string[]): void {
+function writeStringList(writer: ByteWriter, texts: readonly string[]): void {
   writer.writeVarint(texts.length);
   for (const text of texts) writer.writeString(text);
 }
 
 function readFingerprints(reader: ByteReader): readonly string[] {
-  const count = reader.readCount();
-  if (count > MAX_FINGERPRINTS)
-    throw new MalformedBytesError(`${count} certificates of one node, at most ${MAX_FINGERPRINTS} are allowed`);
-  return Array.from({ length: count }, () => readText(reader, MAX_FINGERPRINT_CHARACTERS));
+  const fingerprintCount = reader.readCount();
+  if (fingerprintCount > MAX_FINGERPRINTS)
+    throw new MalformedBytesError(
+      `${fingerprintCount} certificates of one node, at most ${MAX_FINGERPRINTS} are allowed`,
+    );
+  return Array.from({ length: fingerprintCount }, () => readBoundedString(reader, MAX_FINGERPRINT_CHARACTERS));
 }
 
-function readText(reader: ByteReader, maxCharacters: number): string {
+function readBoundedString(reader: ByteReader, maxCharacters: number): string {
   const text = reader.readString();
   if (text.length > maxCharacters)
     throw new MalformedBytesError(`a text of ${text.length} characters, at most ${maxCharacters} are allowed`);
   return text;
 }
 
-function readLimited(reader: ByteReader, what: string, max: number): number {
+function readBoundedNumber(reader: ByteReader, what: string, max: number): number {
   const value = reader.readVarint();
   if (value > max) throw new MalformedBytesError(`the ${what} is ${value}, at most ${max} is allowed`);
   return value;
 }
 
-const ABSENT = 0;
-const ROTATING = 1;
-const CONFIGURED = 2;
+const KEY_KIND_ABSENT = 0;
+const KEY_KIND_ROTATING = 1;
+const KEY_KIND_CONFIGURED = 2;
 
 /** Flags of an expulsion. */
-const EXPELLED = 1;
-const CONFIRMED = 2;
+const EXPELLED_FLAG = 1;
+const CONFIRMED_FLAG = 2;
 
 /** The highest key generation or expulsion version that is accepted. */
-const MAX_COUNTER: number = 2 ** 48;
+const MAX_VERSION_COUNTER: number = 2 ** 48;
 const MIN_EXPULSION_BYTES = 7;
 /** A SHA-256 fingerprint in colon-separated hexadecimal has 95 characters. */
 const MAX_FINGERPRINT_CHARACTERS = 128;

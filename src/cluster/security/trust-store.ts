@@ -67,9 +67,9 @@ interface TrustStoreOptions {
 export class TrustStore {
   readonly #options: TrustStoreOptions;
   readonly #certificates: CertificateBook;
-  readonly #limit: ExpulsionLimit;
+  readonly #expulsionLimit: ExpulsionLimit;
   readonly #listeners: ((change: TrustChange) => void)[] = [];
-  #keys: Keyring | undefined;
+  #keyring: Keyring | undefined;
   /** When the newest key was created. */
   #madeAtMs = 0;
   /** When the current phase of the key rotation began on this node. */
@@ -84,17 +84,17 @@ export class TrustStore {
    */
   #exposedKey: GossipKey | undefined;
   /** The key of the last rotation that this node began. */
-  #ownKey: GossipKey | undefined;
+  #ownRotationKey: GossipKey | undefined;
 
   constructor(options: TrustStoreOptions) {
     this.#options = options;
     this.#certificates = new CertificateBook(options.nodeId, options.ownFingerprint);
-    this.#limit = new ExpulsionLimit(options);
+    this.#expulsionLimit = new ExpulsionLimit(options);
     if (options.configured) this.#setKeys(options.configured, 0);
   }
 
   get keys(): Keyring | undefined {
-    return this.#keys;
+    return this.#keyring;
   }
 
   get expulsions(): readonly Expulsion[] {
@@ -103,12 +103,12 @@ export class TrustStore {
 
   /** Milliseconds since the newest key was created. */
   get keyAgeMs(): number {
-    return this.#keys === undefined ? 0 : this.#options.clock.now() - this.#madeAtMs;
+    return this.#keyring === undefined ? 0 : this.#options.clock.now() - this.#madeAtMs;
   }
 
   /** Milliseconds that the current key rotation has spent in its phase, or 0 without a rotation. */
   get unsettledMs(): number {
-    return this.#keys === undefined || this.#keys.phase === 'settled'
+    return this.#keyring === undefined || this.#keyring.phase === 'settled'
       ? 0
       : this.#options.clock.now() - this.#phaseSinceMs;
   }
@@ -135,7 +135,11 @@ export class TrustStore {
 
   /** Whether the newest key comes from a rotation that this node began. */
   get hasOwnKey(): boolean {
-    return this.#keys !== undefined && this.#ownKey !== undefined && isSameKey(this.#keys.key, this.#ownKey);
+    return (
+      this.#keyring !== undefined &&
+      this.#ownRotationKey !== undefined &&
+      isSameKey(this.#keyring.key, this.#ownRotationKey)
+    );
   }
 
   /** Calls `listener` after every change. */
@@ -145,7 +149,7 @@ export class TrustStore {
 
   /** Returns the keys and expulsions to send to another node. */
   snapshot(): KeysAndExpulsions {
-    return { keys: this.#keys, keyAgeMs: this.keyAgeMs, expulsions: this.#expulsions };
+    return { keys: this.#keyring, keyAgeMs: this.keyAgeMs, expulsions: this.#expulsions };
   }
 
   /**
@@ -154,7 +158,7 @@ export class TrustStore {
    * expelled itself.
    */
   snapshotForCall(): KeysAndExpulsions {
-    return { ...this.snapshot(), expulsions: this.#without(this.#limit.unconfirmed) };
+    return { ...this.snapshot(), expulsions: this.#expulsionsWithout(this.#expulsionLimit.unconfirmed) };
   }
 
   /**
@@ -162,13 +166,13 @@ export class TrustStore {
    * keys are sent as hashes, so that the seed can compare them with its own.
    */
   snapshotForSeed(self: JoiningNode): KeysAndExpulsions {
-    return { ...this.snapshotForCall(), keys: this.#hashedFor(self) };
+    return { ...this.snapshotForCall(), keys: this.#hashedKeyringFor(self) };
   }
 
   /** Returns the keys, after creating the first key if there is none. */
   ensureKeys(): Keyring {
-    this.#keys ?? this.#setKeys(createKeyring(coverOf(this.#expulsions)), 0);
-    return this.#keys as Keyring;
+    this.#keyring ?? this.#setKeys(createKeyring(coverOf(this.#expulsions)), 0);
+    return this.#keyring as Keyring;
   }
 
   /** Begins a key rotation, unless a rotation is already in progress. */
@@ -176,7 +180,7 @@ export class TrustStore {
     const keys = this.ensureKeys();
     if (keys.phase !== 'settled' || keys.isConfigured) return;
     this.#setKeys(beginRotation(keys, coverOf(this.#expulsions)), 0);
-    this.#ownKey = this.#keys?.key;
+    this.#ownRotationKey = this.#keyring?.key;
   }
 
   /** Moves the current key rotation to its next phase. */
@@ -196,7 +200,7 @@ export class TrustStore {
 
   /** Like {@link expectAgreement}, but for the hashed keys in a join request. */
   expectAgreementWithJoiningNode(hashed: Keyring | undefined, joiningNode: JoiningNode): void {
-    expectCanTalk(this.#hashedFor(joiningNode), hashed);
+    expectCanTalk(this.#hashedKeyringFor(joiningNode), hashed);
   }
 
   /**
@@ -209,14 +213,18 @@ export class TrustStore {
     from: string,
     { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {},
   ): void {
-    const formerKey = this.#keys?.key;
+    const formerKey = this.#keyring?.key;
     if (theirs.keys) this.expectAgreement(theirs.keys);
-    const reported = this.#plausibleDecisions(theirs, from);
-    const revoked = this.#limit.revokeFromExpelledPeer(reported, from);
-    if (revoked.length > 0) this.#setExpulsions(this.#without(revoked));
-    const { accepted, rejected } = this.#limit.filter(reported, { from, known: this.#expulsions, isWaitingForSeed });
+    const reportedExpulsions = this.#plausibleDecisions(theirs, from);
+    const revokedExpulsions = this.#expulsionLimit.revokeFromExpelledPeer(reportedExpulsions, from);
+    if (revokedExpulsions.length > 0) this.#setExpulsions(this.#expulsionsWithout(revokedExpulsions));
+    const { accepted, rejected } = this.#expulsionLimit.filter(reportedExpulsions, {
+      from,
+      known: this.#expulsions,
+      isWaitingForSeed,
+    });
     const notYetExpelled = accepted.filter(({ nodeId }) => !this.isExpelled(nodeId));
-    this.#merge(accepted);
+    this.#mergeExpulsions(accepted);
     // Adopt the keys only after the expulsions. New keys are passed on at once, and must not reach
     // the node that they were created to exclude.
     this.adoptKeys(theirs);
@@ -230,14 +238,19 @@ export class TrustStore {
    * replaced.
    */
   adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
-    const reported = this.#plausibleDecisions(theirs, from).map((expulsion) => ({ ...expulsion, isConfirmed: false }));
-    const isExposed = reported.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
-    if (isExposed) this.#exposedKey = this.#keys?.key;
+    const reportedExpulsions = this.#plausibleDecisions(theirs, from).map((expulsion) => ({
+      ...expulsion,
+      isConfirmed: false,
+    }));
+    const isExposed = reportedExpulsions.some(
+      ({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0,
+    );
+    if (isExposed) this.#exposedKey = this.#keyring?.key;
     // If an expelled node called this node before the seed responded, it may know the current key,
     // or may even have chosen it. Take the seed's key then, so that the current key cannot become
     // the key of the cluster.
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs, { isForced: isExposed });
-    this.#merge(reported);
+    this.#mergeExpulsions(reportedExpulsions);
   }
 
   /**
@@ -250,20 +263,20 @@ export class TrustStore {
 
   /** Whether this node has newer keys than `theirs`. */
   isAheadOf(theirs: Keyring): boolean {
-    return this.#keys !== undefined && !this.#keys.isConfigured && compareKeyrings(this.#keys, theirs) > 0;
+    return this.#keyring !== undefined && !this.#keyring.isConfigured && compareKeyrings(this.#keyring, theirs) > 0;
   }
 
   /** Expels a node, or confirms its expulsion if another node has already decided it. */
   expel(nodeId: string, reason: string): void {
-    const held = this.#expulsions.find((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
-    if (held) this.#merge([{ ...held, isConfirmed: true }]);
-    else this.#decide({ nodeId, isExpelled: true, reason });
+    const existingExpulsion = this.#expulsions.find((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
+    if (existingExpulsion) this.#mergeExpulsions([{ ...existingExpulsion, isConfirmed: true }]);
+    else this.#recordDecision({ nodeId, isExpelled: true, reason });
   }
 
   /** Readmits an expelled node. Returns false if the node was not expelled. */
   readmit(nodeId: string): boolean {
     if (!this.isExpelled(nodeId)) return false;
-    this.#decide({ nodeId, isExpelled: false, reason: '' });
+    this.#recordDecision({ nodeId, isExpelled: false, reason: '' });
     return true;
   }
 
@@ -272,8 +285,8 @@ export class TrustStore {
    * node knows a decision about itself that is at least as new, such as its readmission.
    */
   recordRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
-    const known = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
-    if (!known || known.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });
+    const ownExpulsion = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
+    if (!ownExpulsion || ownExpulsion.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });
   }
 
   isExpelled(nodeId: string): boolean {
@@ -293,14 +306,14 @@ export class TrustStore {
     this.#certificates.record(nodeId, fingerprint);
   }
 
-  #hashedFor({ nodeId, epoch }: JoiningNode): Keyring | undefined {
+  #hashedKeyringFor({ nodeId, epoch }: JoiningNode): Keyring | undefined {
     const { configured } = this.#options;
     return configured && hashedKeyring(configured, `${epoch} ${nodeId}`);
   }
 
-  #decide(decision: Pick<Expulsion, 'nodeId' | 'isExpelled' | 'reason'>): void {
+  #recordDecision(decision: Pick<Expulsion, 'nodeId' | 'isExpelled' | 'reason'>): void {
     const version = nextVersion(this.#expulsions, this.#options.clock.wallNow());
-    this.#merge([{ ...decision, version, fingerprints: [], shared: [], isConfirmed: true }]);
+    this.#mergeExpulsions([{ ...decision, version, fingerprints: [], shared: [], isConfirmed: true }]);
   }
 
   /**
@@ -308,7 +321,7 @@ export class TrustStore {
    * higher value can always follow. A limit relative to this node's own counters would let a
    * malicious member raise them step by step, until no other node accepts them.
    */
-  get #maxCounter(): number {
+  get #maxPlausibleCounter(): number {
     return this.#options.clock.wallNow();
   }
 
@@ -319,37 +332,37 @@ export class TrustStore {
    */
   #plausibleDecisions({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
     return expulsions.filter(
-      ({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter,
+      ({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxPlausibleCounter,
     );
   }
 
   /** Returns the list without the unconfirmed expulsions of these nodes. */
-  #without(nodeIds: readonly string[]): readonly Expulsion[] {
+  #expulsionsWithout(nodeIds: readonly string[]): readonly Expulsion[] {
     return this.#expulsions.filter(
       ({ nodeId, isExpelled, isConfirmed }) => !isExpelled || isConfirmed || !nodeIds.includes(nodeId),
     );
   }
 
-  #merge(expulsions: readonly Expulsion[]): void {
+  #mergeExpulsions(expulsions: readonly Expulsion[]): void {
     if (expulsions.length > 0) this.#setExpulsions(mergeExpulsions(this.#expulsions, expulsions));
   }
 
   #adoptKeys(theirs: Keyring, ageMs: number, { isForced = false } = {}): void {
     this.expectAgreement(theirs);
-    const ours = this.#keys;
+    const ownKeyring = this.#keyring;
     // A key with an impossible generation is normally ignored. But a node that has no key at all
     // cannot take part, so its join must fail.
-    if (!ours && theirs.generation > this.#maxCounter)
+    if (!ownKeyring && theirs.generation > this.#maxPlausibleCounter)
       throw new RpcError(
         'UNAVAILABLE',
         `The gossip key has an impossible generation, ${theirs.generation}: check the clock of this machine`,
       );
-    if (ours?.isConfigured || theirs.generation > this.#maxCounter) return;
-    if (ours && !isForced && compareKeyrings(ours, theirs) >= 0) return;
-    const old = ours && validKeys(ours)[0];
+    if (ownKeyring?.isConfigured || theirs.generation > this.#maxPlausibleCounter) return;
+    if (ownKeyring && !isForced && compareKeyrings(ownKeyring, theirs) >= 0) return;
+    const oldEncryptingKey = ownKeyring && validKeys(ownKeyring)[0];
     this.#setKeys(theirs, ageMs);
-    if (!old || validKeys(theirs).some((key) => isSameKey(key, old))) return;
-    this.#keepDecrypting(old, theirs);
+    if (!oldEncryptingKey || validKeys(theirs).some((key) => isSameKey(key, oldEncryptingKey))) return;
+    this.#keepDecrypting(oldEncryptingKey, theirs);
     this.#notify({ kind: 'keysReplaced' });
   }
 
@@ -359,36 +372,36 @@ export class TrustStore {
    */
   #keepDecrypting(old: GossipKey, keys: Keyring): void {
     const { cipher, clock, overlapMs } = this.#options;
-    const [encrypting, other] = validKeys(keys);
-    if (other !== undefined) return;
-    cipher.use([encrypting, old]);
-    const forget = (): void => {
-      if (this.#keys === keys) cipher.use([encrypting]);
+    const [encryptingKey, secondKey] = validKeys(keys);
+    if (secondKey !== undefined) return;
+    cipher.use([encryptingKey, old]);
+    const forgetOldKey = (): void => {
+      if (this.#keyring === keys) cipher.use([encryptingKey]);
     };
-    clock.schedule(overlapMs, forget, { unref: true });
+    clock.schedule(overlapMs, forgetOldKey, { unref: true });
   }
 
   #setKeys(keys: Keyring, ageMs: number): void {
     const { clock, cipher } = this.#options;
-    if (keys.generation !== this.#keys?.generation && keys.madeFor !== coverOf(this.#expulsions))
+    if (keys.generation !== this.#keyring?.generation && keys.madeFor !== coverOf(this.#expulsions))
       this.#unsuccessfulRotations++;
-    this.#keys = keys;
+    this.#keyring = keys;
     this.#phaseSinceMs = clock.now();
     this.#madeAtMs = clock.now() - ageMs;
     cipher.use(validKeys(keys));
   }
 
   #setExpulsions(merged: readonly Expulsion[]): void {
-    const before = new Map(this.#expulsions.map((expulsion) => [expulsion.nodeId, expulsion]));
+    const previousByNodeId = new Map(this.#expulsions.map((expulsion) => [expulsion.nodeId, expulsion]));
     const previousHash = coverOf(this.#expulsions);
-    const completed = merged.map((expulsion) => this.#withCertificates(expulsion));
-    if (JSON.stringify(completed) === JSON.stringify(this.#expulsions)) return;
-    this.#expulsions = completed;
+    const completedExpulsions = merged.map((expulsion) => this.#withCertificates(expulsion));
+    if (JSON.stringify(completedExpulsions) === JSON.stringify(this.#expulsions)) return;
+    this.#expulsions = completedExpulsions;
     if (coverOf(this.#expulsions) !== previousHash) this.#exposedSinceMs = this.#options.clock.now();
     for (const expulsion of this.#expulsions) {
       const { nodeId, isExpelled } = expulsion;
-      const wasExpelled = before.get(nodeId)?.isExpelled;
-      before.delete(nodeId);
+      const wasExpelled = previousByNodeId.get(nodeId)?.isExpelled;
+      previousByNodeId.delete(nodeId);
       if (wasExpelled === isExpelled) continue;
       this.#unsuccessfulRotations = 0;
       if (isExpelled) this.#notify({ kind: 'expelled', expulsion });
@@ -396,7 +409,8 @@ export class TrustStore {
     }
     // The remaining entries have vanished from the list, because they were revoked or the list was
     // full. Report them as readmitted, so that no component keeps treating them as expelled.
-    for (const { nodeId, isExpelled } of before.values()) if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
+    for (const { nodeId, isExpelled } of previousByNodeId.values())
+      if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
   }
 
   #notify(change: TrustChange): void {
@@ -406,10 +420,14 @@ export class TrustStore {
   /** Adds the certificates that the expelled node has presented to this node. */
   #withCertificates(expulsion: Expulsion): Expulsion {
     if (!expulsion.isExpelled) return expulsion;
-    const known = { ...expulsion, fingerprints: this.#certificates.of(expulsion.nodeId), shared: [] };
-    const own = mergeExpulsion(expulsion, known);
-    const shared = own.fingerprints.filter((fingerprint) => this.#certificates.isShownByOther(fingerprint, own.nodeId));
-    return shared.length === 0 ? own : mergeExpulsion(own, { ...own, shared });
+    const locallyKnownExpulsion = { ...expulsion, fingerprints: this.#certificates.of(expulsion.nodeId), shared: [] };
+    const mergedExpulsion = mergeExpulsion(expulsion, locallyKnownExpulsion);
+    const sharedFingerprints = mergedExpulsion.fingerprints.filter((fingerprint) =>
+      this.#certificates.isShownByOther(fingerprint, mergedExpulsion.nodeId),
+    );
+    return sharedFingerprints.length === 0
+      ? mergedExpulsion
+      : mergeExpulsion(mergedExpulsion, { ...mergedExpulsion, shared: sharedFingerprints });
   }
 }
 

@@ -55,41 +55,43 @@ export class SeedResolver {
   /** Resolves one seed. Never rejects, and returns errors in `failures` instead. */
   async find(seed: Seed): Promise<SeedTargets> {
     try {
-      return seed.kind === 'host' ? await this.#findHost(seed) : await this.#findService(seed);
+      return seed.kind === 'host' ? await this.#resolveHostSeed(seed) : await this.#resolveSrvSeed(seed);
     } catch (thrown) {
       return { seed, tiers: [], failures: [{ label: seed.text, error: RpcError.from(thrown, 'UNAVAILABLE') }] };
     }
   }
 
-  async #findHost(seed: Extract<Seed, { kind: 'host' }>): Promise<SeedTargets> {
-    return { seed, tiers: [await this.#targets(seed, seed)], failures: [] };
+  async #resolveHostSeed(seed: Extract<Seed, { kind: 'host' }>): Promise<SeedTargets> {
+    return { seed, tiers: [await this.#resolveTargets(seed, seed)], failures: [] };
   }
 
-  async #findService(seed: Extract<Seed, { kind: 'service' }>): Promise<SeedTargets> {
+  async #resolveSrvSeed(seed: Extract<Seed, { kind: 'service' }>): Promise<SeedTargets> {
     const { names, random } = this.#options;
     if (names === undefined)
       throw new RpcError('UNAVAILABLE', `${seed.text} cannot be looked up: this network has no SRV records`);
-    const records = (await this.#withTimeout(seed.name, names.services(seed.name))).slice(0, MAX_RECORDS);
+    const srvRecords = (await this.#withTimeout(seed.name, names.services(seed.name))).slice(0, MAX_DNS_RECORDS);
     const failures: { label: string; error: RpcError }[] = [];
-    const tiers: SeedTarget[][] = [];
-    for (const priority of [...new Set(records.map((record) => record.priority))].sort((a, b) => a - b)) {
-      const ordered = orderByWeight(
-        records.filter((record) => record.priority === priority),
+    const priorityTiers: SeedTarget[][] = [];
+    for (const priority of [...new Set(srvRecords.map((record) => record.priority))].sort((a, b) => a - b)) {
+      const orderedRecords = orderByWeight(
+        srvRecords.filter((record) => record.priority === priority),
         random,
       );
-      const found = await Promise.all(ordered.map((record) => this.#findRecord(seed, record, failures)));
-      tiers.push(found.flat());
+      const recordTargets = await Promise.all(
+        orderedRecords.map((record) => this.#resolveSrvRecord(seed, record, failures)),
+      );
+      priorityTiers.push(recordTargets.flat());
     }
-    return { seed, tiers, failures };
+    return { seed, tiers: priorityTiers, failures };
   }
 
-  async #findRecord(
+  async #resolveSrvRecord(
     seed: Seed,
     record: ServiceRecord,
     failures: { label: string; error: RpcError }[],
   ): Promise<readonly SeedTarget[]> {
     try {
-      return await this.#targets(seed, record);
+      return await this.#resolveTargets(seed, record);
     } catch (thrown) {
       failures.push({
         label: `${seed.text} (${formatAddress(record.host, record.port)})`,
@@ -103,15 +105,15 @@ export class SeedResolver {
    * Returns the addresses of a host in random order, so that nodes that start together do not all
    * call the same address first.
    */
-  async #targets(seed: Seed, { host, port }: HostPort): Promise<readonly SeedTarget[]> {
-    const addresses = shuffled(await this.#addresses(host), this.#options.random).slice(0, MAX_RECORDS);
+  async #resolveTargets(seed: Seed, { host, port }: HostPort): Promise<readonly SeedTarget[]> {
+    const addresses = shuffled(await this.#lookUpAddresses(host), this.#options.random).slice(0, MAX_DNS_RECORDS);
     return addresses.map((ip) => {
       const address = formatAddress(ip, port);
       return { address, host, label: address === seed.text ? address : `${seed.text} (${address})` };
     });
   }
 
-  #addresses(host: string): Promise<readonly string[]> {
+  #lookUpAddresses(host: string): Promise<readonly string[]> {
     const { names } = this.#options;
     return names === undefined ? Promise.resolve([host]) : this.#withTimeout(host, names.addresses(host));
   }
@@ -134,18 +136,18 @@ export class SeedResolver {
  * likely to come first (RFC 2782, "Weight").
  */
 export function orderByWeight(records: readonly ServiceRecord[], random: Random): readonly ServiceRecord[] {
-  const rest = shuffled(records, random).sort((a, b) => Number(a.weight > 0) - Number(b.weight > 0));
-  const ordered: ServiceRecord[] = [];
-  while (rest.length > 0) {
-    const drawn = randomInteger(random, rest.reduce((sum, record) => sum + record.weight, 0) + 1);
-    let sum = 0;
-    const index = rest.findIndex((record) => {
-      sum += record.weight;
-      return sum >= drawn;
+  const remainingRecords = shuffled(records, random).sort((a, b) => Number(a.weight > 0) - Number(b.weight > 0));
+  const orderedRecords: ServiceRecord[] = [];
+  while (remainingRecords.length > 0) {
+    const drawnWeight = randomInteger(random, remainingRecords.reduce((sum, record) => sum + record.weight, 0) + 1);
+    let weightSum = 0;
+    const index = remainingRecords.findIndex((record) => {
+      weightSum += record.weight;
+      return weightSum >= drawnWeight;
     });
-    ordered.push(...rest.splice(index, 1));
+    orderedRecords.push(...remainingRecords.splice(index, 1));
   }
-  return ordered;
+  return orderedRecords;
 }
 
 /** The timeout of a DNS lookup. The operating system's own attempts take about as long. */
@@ -154,23 +156,23 @@ const LOOKUP_TIMEOUT_MS = 5_000;
  * The most records that are used from one DNS response, so that a name server cannot exhaust this
  * node's memory.
  */
-const MAX_RECORDS = 256;
+const MAX_DNS_RECORDS = 256;
 
 /**
  * Remembers the addresses of each seed and which node responded at each address, in order to tell
  * which addresses lead to nodes that are already members.
  */
 export class SeedPresence {
-  readonly #addresses = new Map<Seed, readonly string[]>();
+  readonly #addressesBySeed = new Map<Seed, readonly string[]>();
   /** Maps a seed's address to the advertised address of the node that last responded there. */
-  readonly #responders = new Map<string, string>();
+  readonly #responderByAddress = new Map<string, string>();
 
   /**
    * Stores the addresses of a resolved seed. If the lookup found none, the old addresses are kept.
    */
   recordResolved({ seed, tiers }: SeedTargets): void {
     if (tiers.some((tier) => tier.length > 0))
-      this.#addresses.set(
+      this.#addressesBySeed.set(
         seed,
         tiers.flat().map(({ address }) => address),
       );
@@ -178,13 +180,14 @@ export class SeedPresence {
 
   /** Records that the node that responded at `address` advertises `nodeAddress`. */
   recordResponse(address: string, nodeAddress: string): void {
-    this.#responders.set(address, nodeAddress);
+    this.#responderByAddress.set(address, nodeAddress);
   }
 
   /** Forgets which nodes responded at addresses that no seed resolves to any more. */
   forgetOthers(): void {
-    const known = new Set([...this.#addresses.values()].flat());
-    for (const address of this.#responders.keys()) if (!known.has(address)) this.#responders.delete(address);
+    const knownAddresses = new Set([...this.#addressesBySeed.values()].flat());
+    for (const address of this.#responderByAddress.keys())
+      if (!knownAddresses.has(address)) this.#responderByAddress.delete(address);
   }
 
   /**
@@ -193,20 +196,20 @@ export class SeedPresence {
    * resolving the name whenever one of those nodes leaves would burden the name servers.
    */
   isBehind(seed: Seed, nodeAddress: string): boolean {
-    const addresses = this.#addresses.get(seed) ?? [seed.text];
+    const addresses = this.#addressesBySeed.get(seed) ?? [seed.text];
     return (
       addresses.length <= MAX_WATCHED_ADDRESSES &&
-      addresses.some((address) => address === nodeAddress || this.#responders.get(address) === nodeAddress)
+      addresses.some((address) => address === nodeAddress || this.#responderByAddress.get(address) === nodeAddress)
     );
   }
 
   /** Returns the targets that do not lead to any of the members that are `present`. */
   absent(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     const isPresent = ({ address }: SeedTarget): boolean => this.#isPresent(address, present);
-    const complete = new Set(
+    const completeHosts = new Set(
       targets.map(({ host }) => host).filter((host) => hasCompleteFamily(targets, host, isPresent)),
     );
-    return targets.filter((target) => !complete.has(target.host) && !isPresent(target));
+    return targets.filter((target) => !completeHosts.has(target.host) && !isPresent(target));
   }
 
   /**
@@ -223,8 +226,8 @@ export class SeedPresence {
 
   /** Whether all addresses in the seed's first tier lead to members that are `present`. */
   isComplete({ tiers }: SeedTargets, present: ReadonlySet<string>): boolean {
-    const first = tiers.find((tier) => tier.length > 0);
-    return first !== undefined && this.absent(first, present).length === 0;
+    const firstTier = tiers.find((tier) => tier.length > 0);
+    return firstTier !== undefined && this.absent(firstTier, present).length === 0;
   }
 
   /**
@@ -232,7 +235,7 @@ export class SeedPresence {
    * different address than the address that was dialed.
    */
   #isPresent(address: string, present: ReadonlySet<string>): boolean {
-    const responder = this.#responders.get(address);
+    const responder = this.#responderByAddress.get(address);
     return present.has(address) || (responder !== undefined && present.has(responder));
   }
 }
@@ -246,9 +249,9 @@ function hasCompleteFamily(
   host: string,
   isPresent: (target: SeedTarget) => boolean,
 ): boolean {
-  const own = targets.filter((target) => target.host === host);
-  const families = [own.filter(isIpv6), own.filter((target) => !isIpv6(target))];
-  return families.some((family) => family.length > 0 && family.every(isPresent));
+  const hostTargets = targets.filter((target) => target.host === host);
+  const targetsByIpFamily = [hostTargets.filter(isIpv6), hostTargets.filter((target) => !isIpv6(target))];
+  return targetsByIpFamily.some((family) => family.length > 0 && family.every(isPresent));
 }
 
 function isIpv6({ address }: SeedTarget): boolean {
@@ -267,8 +270,8 @@ export type Seed =
 
 /** Parses a seed. Returns undefined if it is invalid. */
 export function parseSeed(text: string): Seed | undefined {
-  const service = /^srv:(?!\d+$)([^\s:/[\]]+)$/.exec(text)?.[1];
-  if (service !== undefined) return { kind: 'service', text, name: service };
+  const srvName = /^srv:(?!\d+$)([^\s:/[\]]+)$/.exec(text)?.[1];
+  if (srvName !== undefined) return { kind: 'service', text, name: srvName };
   const address = parseAddress(text);
   return address === undefined || address.port === 0 ? undefined : { kind: 'host', text, ...address };
 }
@@ -282,9 +285,10 @@ export function expectSeeds(seeds: readonly string[]): readonly Seed[] {
     throw invalidArgument('seeds', 'a list of at least one host:port', seeds);
   return [...new Set<unknown>(seeds)].map((text) => {
     const seed = typeof text === 'string' ? parseSeed(text) : undefined;
-    if (seed === undefined) throw invalidArgument('each seed', EXPECTED, text);
+    if (seed === undefined) throw invalidArgument('each seed', EXPECTED_SEED_FORMAT, text);
     return seed;
   });
 }
 
-const EXPECTED = 'host:port (10.0.0.1:61000, workers.example.org:61000) or srv:name (srv:_rpcnet._tcp.example.org)';
+const EXPECTED_SEED_FORMAT =
+  'host:port (10.0.0.1:61000, workers.example.org:61000) or srv:name (srv:_rpcnet._tcp.example.org)';

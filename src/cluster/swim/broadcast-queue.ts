@@ -10,19 +10,19 @@ export class BroadcastQueue {
    * The queued items, grouped by how often they have been sent. Each list ends with its newest
    * item.
    */
-  readonly #byTransmits: Item[][] = [];
-  readonly #bySubject = new Map<string, Item[]>();
-  #order = 0;
-  #size = 0;
+  readonly #itemsByTransmits: BroadcastItem[][] = [];
+  readonly #itemsBySubject = new Map<string, BroadcastItem[]>();
+  #insertionCounter = 0;
+  #itemCount = 0;
 
   /** The number of queued updates. */
   get size(): number {
-    return this.#size;
+    return this.#itemCount;
   }
 
   /** Whether an update about the node with the id `subject` is queued. */
   has(subject: string): boolean {
-    return this.#bySubject.has(subject);
+    return this.#itemsBySubject.has(subject);
   }
 
   /** Queues an update about the node `subject`, and removes the older updates about that node. */
@@ -36,24 +36,24 @@ export class BroadcastQueue {
    * used when a further node confirms a suspicion.
    */
   add(subject: string, bytes: Uint8Array): void {
-    this.#order += 1;
-    const item: Item = { subject, bytes, order: this.#order, transmits: 0 };
+    this.#insertionCounter += 1;
+    const item: BroadcastItem = { subject, bytes, order: this.#insertionCounter, transmits: 0 };
     this.#insert(item);
-    const items = this.#bySubject.get(subject);
-    if (items === undefined) this.#bySubject.set(subject, [item]);
-    else items.push(item);
-    this.#size += 1;
+    const subjectItems = this.#itemsBySubject.get(subject);
+    if (subjectItems === undefined) this.#itemsBySubject.set(subject, [item]);
+    else subjectItems.push(item);
+    this.#itemCount += 1;
   }
 
   /** Removes all queued updates about the node `subject`. */
   forget(subject: string): void {
-    const items = this.#bySubject.get(subject);
-    if (items === undefined) return;
-    this.#bySubject.delete(subject);
-    for (const item of items) {
-      const list = this.#listFor(item.transmits);
-      list.splice(positionOf(list, item.order), 1);
-      this.#size -= 1;
+    const subjectItems = this.#itemsBySubject.get(subject);
+    if (subjectItems === undefined) return;
+    this.#itemsBySubject.delete(subject);
+    for (const item of subjectItems) {
+      const transmitBucket = this.#bucketFor(item.transmits);
+      transmitBucket.splice(positionOf(transmitBucket, item.order), 1);
+      this.#itemCount -= 1;
     }
   }
 
@@ -66,41 +66,45 @@ export class BroadcastQueue {
     transmitLimit: number,
     write: (bytes: Uint8Array) => void,
   ): void {
-    const taken: Item[] = [];
+    const takenItems: BroadcastItem[] = [];
     let bytesLeft = budget.bytes;
-    for (const list of this.#byTransmits) {
-      for (let i = list.length - 1; i >= 0 && taken.length < budget.parts && bytesLeft >= MIN_ITEM_BYTES; i--) {
-        const item = list[i] as Item;
+    for (const transmitBucket of this.#itemsByTransmits) {
+      for (
+        let i = transmitBucket.length - 1;
+        i >= 0 && takenItems.length < budget.parts && bytesLeft >= MIN_ITEM_BYTES;
+        i--
+      ) {
+        const item = transmitBucket[i] as BroadcastItem;
         if (item.bytes.length > bytesLeft) continue;
         bytesLeft -= item.bytes.length;
-        list.splice(i, 1);
-        taken.push(item);
+        transmitBucket.splice(i, 1);
+        takenItems.push(item);
         write(item.bytes);
       }
     }
-    for (const item of taken) this.#countSent(item, transmitLimit);
+    for (const item of takenItems) this.#countSent(item, transmitLimit);
   }
 
-  #countSent(item: Item, transmitLimit: number): void {
+  #countSent(item: BroadcastItem, transmitLimit: number): void {
     item.transmits += 1;
     if (item.transmits < transmitLimit) {
       this.#insert(item);
       return;
     }
-    this.#size -= 1;
-    const items = this.#bySubject.get(item.subject) as Item[];
-    if (items.length === 1) this.#bySubject.delete(item.subject);
-    else items.splice(items.indexOf(item), 1);
+    this.#itemCount -= 1;
+    const subjectItems = this.#itemsBySubject.get(item.subject) as BroadcastItem[];
+    if (subjectItems.length === 1) this.#itemsBySubject.delete(item.subject);
+    else subjectItems.splice(subjectItems.indexOf(item), 1);
   }
 
-  #insert(item: Item): void {
-    const list = this.#listFor(item.transmits);
-    list.splice(positionOf(list, item.order), 0, item);
+  #insert(item: BroadcastItem): void {
+    const transmitBucket = this.#bucketFor(item.transmits);
+    transmitBucket.splice(positionOf(transmitBucket, item.order), 0, item);
   }
 
-  #listFor(transmits: number): Item[] {
-    while (this.#byTransmits.length <= transmits) this.#byTransmits.push([]);
-    return this.#byTransmits[transmits] as Item[];
+  #bucketFor(transmits: number): BroadcastItem[] {
+    while (this.#itemsByTransmits.length <= transmits) this.#itemsByTransmits.push([]);
+    return this.#itemsByTransmits[transmits] as BroadcastItem[];
   }
 }
 
@@ -112,7 +116,7 @@ export function transmitLimit(mult: number, clusterSize: number): number {
   return mult * Math.ceil(Math.log10(clusterSize + 1));
 }
 
-interface Item {
+interface BroadcastItem {
   readonly subject: string;
   readonly bytes: Uint8Array;
   readonly order: number;
@@ -123,7 +127,7 @@ interface Item {
  * Returns the index of the item with this `order` in a sorted list, or the index at which to insert
  * it.
  */
-function positionOf(list: readonly Item[], order: number): number {
+function positionOf(list: readonly BroadcastItem[], order: number): number {
   return partitionPoint(list, (item) => item.order < order);
 }
 

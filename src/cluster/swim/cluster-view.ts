@@ -40,21 +40,25 @@ export class ClusterView {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #localNode: LocalNode;
-  readonly #tags: TagExchange;
+  readonly #tagExchange: TagExchange;
 
   constructor(context: SwimContext, parts: ViewParts) {
     this.#context = context;
     this.#gossip = parts.gossip;
     this.#localNode = parts.localNode;
-    this.#tags = parts.tags;
+    this.#tagExchange = parts.tags;
   }
 
   /** Applies one membership update that arrived in a datagram from the node `sender`. */
   applyUpdate(part: NewsPart, sender: string, now: number): void {
     if (part.kind === 'alive') return this.hearRecord({ ...part, state: part.kind }, sender, now);
     const { kind: state, nodeId, epoch, incarnation } = part;
-    const from = part.kind === 'left' ? nodeId : part.from;
-    this.hearRecord({ nodeId, epoch, incarnation, state, address: '', gossipAddress: '', tags: NO_TAGS }, from, now);
+    const sourceNodeId = part.kind === 'left' ? nodeId : part.from;
+    this.hearRecord(
+      { nodeId, epoch, incarnation, state, address: '', gossipAddress: '', tags: NO_TAGS },
+      sourceNodeId,
+      now,
+    );
   }
 
   /**
@@ -73,7 +77,7 @@ export class ClusterView {
     if (member === undefined) {
       // Store an unknown node that has failed or left, without emitting an event, so that an older
       // announcement of that node is later recognized as outdated.
-      if (!isActive(record.state)) this.#add(createMember(record, { nowMs: now, isLocal: false }));
+      if (!isActive(record.state)) this.#addMember(createMember(record, { nowMs: now, isLocal: false }));
     } else if (record.state === 'suspect') this.#applySuspect(member, { ...record, from }, now);
     else if (record.state === 'failed') this.#applyFailed(member, { ...record, from }, now);
     else if (record.state === 'left') this.#applyLeft(member, record, now);
@@ -96,7 +100,7 @@ export class ClusterView {
     const member = this.#context.table.get(nodeId);
     if (member?.suspicion === undefined || member.state !== 'suspect') return;
     if (now < member.suspicion.deadlineMs) return this.#armSuspicion(member, now);
-    this.#fail(member, now);
+    this.#markFailed(member, now);
   }
 
   /**
@@ -105,17 +109,17 @@ export class ClusterView {
    * immediately. Returns false if there is no such suspect.
    */
   evictSilentSuspect(now: number): boolean {
-    const silent = this.#context.table.active.find(({ state, lastContactMs }) => {
+    const silentSuspect = this.#context.table.active.find(({ state, lastContactMs }) => {
       return state === 'suspect' && (lastContactMs === undefined || now - lastContactMs >= LONG_SILENCE_MS);
     });
-    if (silent !== undefined) this.#fail(silent, now);
-    return silent !== undefined;
+    if (silentSuspect !== undefined) this.#markFailed(silentSuspect, now);
+    return silentSuspect !== undefined;
   }
 
-  #fail(member: Member, now: number): void {
+  #markFailed(member: Member, now: number): void {
     this.#setState(member, 'failed', now);
     if (member.isAnnounced) this.#context.emitAbout('nodeFailed', member);
-    this.#spread(member, this.#context.self.nodeId);
+    this.#gossipMemberState(member, this.#context.self.nodeId);
   }
 
   /**
@@ -173,15 +177,15 @@ export class ClusterView {
    */
   forgetOld(now: number): void {
     const { table, settings, partition } = this.#context;
-    const missed = new Set(table.down.filter((member) => partition.isMissed(member.nodeId, now)));
+    const missedMembers = new Set(table.down.filter((member) => partition.isMissed(member.nodeId, now)));
     const evictionOrder = [...table.down].sort(
-      (a, b) => Number(missed.has(a)) - Number(missed.has(b)) || a.stateSinceMs - b.stateSinceMs,
+      (a, b) => Number(missedMembers.has(a)) - Number(missedMembers.has(b)) || a.stateSinceMs - b.stateSinceMs,
     );
-    const surplus = evictionOrder.length - this.#maxTombstones;
+    const surplusCount = evictionOrder.length - this.#maxTombstones;
     evictionOrder.forEach((member, index) => {
       const retentionMs = member.state === 'left' ? settings.leftRetentionMs : settings.failedRetentionMs;
-      const isExpired = now - member.stateSinceMs >= retentionMs && !missed.has(member);
-      if (index < surplus || isExpired) this.#forget(member);
+      const isExpired = now - member.stateSinceMs >= retentionMs && !missedMembers.has(member);
+      if (index < surplusCount || isExpired) this.#forgetMember(member);
     });
   }
 
@@ -191,7 +195,8 @@ export class ClusterView {
    * Otherwise this method only compares two numbers.
    */
   bound(now: number): void {
-    if (this.#context.table.down.length > this.#maxTombstones * SURPLUS_FACTOR + SURPLUS_ITEMS) this.forgetOld(now);
+    if (this.#context.table.down.length > this.#maxTombstones * TOMBSTONE_SLACK_FACTOR + TOMBSTONE_SLACK_COUNT)
+      this.forgetOld(now);
   }
 
   /** The maximum number of failed and left members (tombstones) to keep. */
@@ -202,23 +207,24 @@ export class ClusterView {
   #applyAlive(record: MemberRecord, from: string, now: number): void {
     const { table } = this.#context;
     const member = table.get(record.nodeId);
-    const order = member === undefined ? 1 : compareVersions(record, member);
-    const isJoining = order > 0 && !(member !== undefined && isActive(member.state));
-    if (isJoining && !this.#admit(record)) return;
+    const versionOrder = member === undefined ? 1 : compareVersions(record, member);
+    const isJoining = versionOrder > 0 && !(member !== undefined && isActive(member.state));
+    if (isJoining && !this.#admitMember(record)) return;
     if (member === undefined) this.#addAlive(record, now);
-    else if (order > 0 && record.epoch > member.epoch) this.#restart(member, record, now);
-    else if (order > 0) this.#applyHigherIncarnation(member, record, now);
-    else if (order === 0 && compareVersions(record, member.details) > 0) this.#applyLateDetails(member, record, now);
+    else if (versionOrder > 0 && record.epoch > member.epoch) this.#applyRestart(member, record, now);
+    else if (versionOrder > 0) this.#applyHigherIncarnation(member, record, now);
+    else if (versionOrder === 0 && compareVersions(record, member.details) > 0)
+      this.#applyLateDetails(member, record, now);
     else if (contradicts(record, member)) this.suspect(member, now);
-    const known = table.get(record.nodeId);
-    if (known !== undefined && record.tagsReference !== undefined) this.#tags.want(known, from, now);
+    const knownMember = table.get(record.nodeId);
+    if (knownMember !== undefined && record.tagsReference !== undefined) this.#tagExchange.want(knownMember, from, now);
   }
 
   /**
    * Whether the cluster has capacity for one more active member. If it does not, the update is
    * counted as dropped.
    */
-  #admit({ gossipAddress }: Pick<Member, 'gossipAddress'>): boolean {
+  #admitMember({ gossipAddress }: Pick<Member, 'gossipAddress'>): boolean {
     if (!this.#context.isFull) return true;
     this.#context.drop('membersFull', gossipAddress);
     return false;
@@ -226,7 +232,7 @@ export class ClusterView {
 
   #addAlive(record: MemberRecord, now: number): void {
     const member = createMember({ ...record, state: 'alive' }, { nowMs: now, isLocal: false });
-    this.#add(member);
+    this.#addMember(member);
     this.#announceJoin(member);
   }
 
@@ -234,9 +240,9 @@ export class ClusterView {
    * Handles an announcement with a higher epoch, which means that the member has restarted. The
    * load and contact times of the previous instance are discarded.
    */
-  #restart(member: Member, record: MemberRecord, now: number): void {
+  #applyRestart(member: Member, record: MemberRecord, now: number): void {
     const { phi } = this.#context;
-    const previous = toNodeInfo(member);
+    const previousInfo = toNodeInfo(member);
     const isKnownToSubscribers = member.isAnnounced && member.state !== 'left';
     if (isActive(member.state)) phi.remove(member.nodeId);
     // The address has changed, so the previous process may still be running. Tell that process
@@ -252,11 +258,11 @@ export class ClusterView {
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
     phi.add(member.nodeId);
-    if (!isKnownToSubscribers) return this.#announceJoin(member, previous);
+    if (!isKnownToSubscribers) return this.#announceJoin(member, previousInfo);
     // Emit the event immediately, so that no more calls go to the previous process. If the new tags
     // still have to be fetched, a later event reports them.
-    this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
-    this.#spread(member);
+    this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous: previousInfo });
+    this.#gossipMemberState(member);
   }
 
   /**
@@ -264,27 +270,27 @@ export class ClusterView {
    * member has refuted a suspicion or has changed its tags.
    */
   #applyHigherIncarnation(member: Member, record: MemberRecord, now: number): void {
-    const before = member.state;
+    const previousState = member.state;
     const previousTags = member.tags;
-    const previous = toNodeInfo(member);
+    const previousInfo = toNodeInfo(member);
     setVersion(member, record);
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
-    if (!member.isAnnounced || before === 'left')
-      return this.#announceJoin(member, before === 'left' ? previous : undefined);
-    if (before !== 'alive')
-      this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
+    if (!member.isAnnounced || previousState === 'left')
+      return this.#announceJoin(member, previousState === 'left' ? previousInfo : undefined);
+    if (previousState !== 'alive')
+      this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: previousState });
     // A process never changes its address, so one of the two addresses was forged. Report a
     // restart, so that subscribers do not keep using the previous address, which may be the forged
     // one.
-    if (member.address !== previous.address)
+    if (member.address !== previousInfo.address)
       this.#context.emit({
         kind: 'nodeRestarted',
         node: toNodeInfo(member),
-        previous: { ...previous, state: 'alive' },
+        previous: { ...previousInfo, state: 'alive' },
       });
     this.#emitTags(member, previousTags);
-    this.#spread(member);
+    this.#gossipMemberState(member);
   }
 
   /**
@@ -305,13 +311,13 @@ export class ClusterView {
   }
 
   #applySuspect(member: Member, claim: Accusation, now: number): void {
-    const order = compareVersions(claim, member);
-    if (order < 0 || (order === 0 && !isActive(member.state))) return;
-    if (order === 0 && member.state === 'suspect') return this.#confirm(member, claim.from, now);
-    if (!isActive(member.state) && !this.#admit(member)) return;
-    const previous = toNodeInfo(member);
+    const versionOrder = compareVersions(claim, member);
+    if (versionOrder < 0 || (versionOrder === 0 && !isActive(member.state))) return;
+    if (versionOrder === 0 && member.state === 'suspect') return this.#confirmSuspicion(member, claim.from, now);
+    if (!isActive(member.state) && !this.#admitMember(member)) return;
+    const previousInfo = toNodeInfo(member);
     setVersion(member, claim);
-    this.#applyImpliedRecovery(member, previous, now);
+    this.#applyImpliedRecovery(member, previousInfo, now);
     this.#beginSuspicion(member, claim.from, now);
   }
 
@@ -338,21 +344,25 @@ export class ClusterView {
     const { settings, clusterSize, without, counters } = this.#context;
     const wasSuspect = member.state === 'suspect';
     this.#setState(member, 'suspect', now);
-    const minMs = suspicionMinMs(baseSuspicionMs(settings), clusterSize);
-    const needed = without.has('confirmations') ? 0 : confirmationsNeeded(clusterSize);
-    member.suspicion = new Suspicion({ minMs, maxMs: minMs * settings.suspicionMaxMult, needed }, from, now);
+    const minSuspicionMs = suspicionMinMs(baseSuspicionMs(settings), clusterSize);
+    const neededConfirmations = without.has('confirmations') ? 0 : confirmationsNeeded(clusterSize);
+    member.suspicion = new Suspicion(
+      { minMs: minSuspicionMs, maxMs: minSuspicionMs * settings.suspicionMaxMult, needed: neededConfirmations },
+      from,
+      now,
+    );
     if (!wasSuspect) {
       counters.suspicionsRaised += 1;
       if (member.isAnnounced) this.#emitSuspect(member, now);
     }
-    this.#spread(member, from);
+    this.#gossipMemberState(member, from);
     this.#armSuspicion(member, now);
   }
 
   /**
    * Records that the node `from` also suspects the member, which can shorten the suspicion timeout.
    */
-  #confirm(member: Member, from: string, now: number): void {
+  #confirmSuspicion(member: Member, from: string, now: number): void {
     if (!member.suspicion?.confirm(from)) return;
     const { nodeId, epoch, incarnation } = member;
     this.#gossip.spreadAlso({ kind: 'suspect', nodeId, epoch, incarnation, from });
@@ -365,40 +375,40 @@ export class ClusterView {
   }
 
   #applyFailed(member: Member, claim: Accusation, now: number): void {
-    const order = compareVersions(claim, member);
-    if (order < 0 || (order === 0 && !isActive(member.state))) return;
+    const versionOrder = compareVersions(claim, member);
+    if (versionOrder < 0 || (versionOrder === 0 && !isActive(member.state))) return;
     if (isActive(member.state)) {
-      if (order > 0 || member.state === 'alive') this.#applySuspect(member, claim, now);
+      if (versionOrder > 0 || member.state === 'alive') this.#applySuspect(member, claim, now);
       member.suspicion?.settle();
       return this.#armSuspicion(member, now);
     }
-    const previous = toNodeInfo(member);
+    const previousInfo = toNodeInfo(member);
     setVersion(member, claim);
-    if (member.state === 'left' && claim.epoch > previous.epoch) {
+    if (member.state === 'left' && claim.epoch > previousInfo.epoch) {
       // The member had left, then restarted and failed before the local node heard of the restart.
       // The new instance sent no leave message, and gossiping it as `left` would remove it on nodes
       // that still see it alive. So mark it as failed, and hide it from the subscribers, who never
       // heard of that instance.
       this.#setState(member, 'failed', now);
-      this.#hide(member, previous);
+      this.#hideMember(member, previousInfo);
     } else this.#context.recordChange(member);
-    this.#spread(member, claim.from);
+    this.#gossipMemberState(member, claim.from);
   }
 
   #applyLeft(member: Member, version: Version, now: number): void {
-    const order = compareVersions(version, member);
-    if (order < 0 || (order === 0 && member.state === 'left')) return;
+    const versionOrder = compareVersions(version, member);
+    if (versionOrder < 0 || (versionOrder === 0 && member.state === 'left')) return;
     const wasActive = isActive(member.state);
     setVersion(member, version);
     this.#setState(member, 'left', now);
     if (wasActive && member.isAnnounced) this.#context.emitAbout('nodeLeft', member);
-    this.#spread(member);
+    this.#gossipMemberState(member);
   }
 
-  #add(member: Member): void {
+  #addMember(member: Member): void {
     this.#context.table.add(member);
     this.#context.recordChange(member);
-    if (isActive(member.state)) this.#activate(member, member.stateSinceMs);
+    if (isActive(member.state)) this.#activateMember(member, member.stateSinceMs);
     else if (member.state === 'left') this.#stopExpecting(member.nodeId, member.stateSinceMs);
   }
 
@@ -406,7 +416,7 @@ export class ClusterView {
    * Removes a member from the table. The partition detector is not told, so it continues to expect
    * a failed member.
    */
-  #forget(member: Member): void {
+  #forgetMember(member: Member): void {
     const { nodeId } = member;
     this.#context.table.remove(member);
     this.#context.queue.forget(nodeId);
@@ -428,15 +438,15 @@ export class ClusterView {
     this.#context.recordChange(member);
     if (state === 'left' && !wasActive) this.#stopExpecting(member.nodeId, now);
     if (wasActive === isActive(state)) return;
-    if (isActive(state)) this.#activate(member, now);
-    else this.#deactivate(member, { nowMs: now, silentSinceMs });
+    if (isActive(state)) this.#activateMember(member, now);
+    else this.#deactivateMember(member, { nowMs: now, silentSinceMs });
   }
 
   /**
    * Registers a member that has become active with the failure detectors, the probe list and
    * gossip.
    */
-  #activate(member: Member, now: number): void {
+  #activateMember(member: Member, now: number): void {
     const { phi, partition, probeList } = this.#context;
     this.#context.hasSizeChanged = true;
     phi.add(member.nodeId);
@@ -447,7 +457,7 @@ export class ClusterView {
   }
 
   /** Stops watching a member that has failed or left, and informs the partition detector. */
-  #deactivate(member: Member, times: { readonly nowMs: number; readonly silentSinceMs: number }): void {
+  #deactivateMember(member: Member, times: { readonly nowMs: number; readonly silentSinceMs: number }): void {
     const { phi, partition, timers, settings, clusterSize } = this.#context;
     this.#context.hasSizeChanged = true;
     if (member.state === 'failed') this.#context.failures += 1;
@@ -488,7 +498,7 @@ export class ClusterView {
   #announceJoin(member: Member, previous?: NodeInfo): void {
     this.#context.recordChange(member);
     this.#emitJoin(member, previous);
-    this.#spread(member);
+    this.#gossipMemberState(member);
   }
 
   /**
@@ -496,7 +506,7 @@ export class ClusterView {
    * hidden from the subscribers until they are.
    */
   #emitJoin(member: Member, previous?: NodeInfo): void {
-    if (!hasAddress(member) || !hasCurrentTags(member)) return this.#hide(member, previous);
+    if (!hasAddress(member) || !hasCurrentTags(member)) return this.#hideMember(member, previous);
     member.isAnnounced = true;
     this.#context.emitAbout('nodeJoined', member);
   }
@@ -505,7 +515,7 @@ export class ClusterView {
    * Removes a member from `nodes()`. If the subscribers still know it as the departed node
    * `previous`, they receive `nodeReaped`, because they would otherwise keep that entry forever.
    */
-  #hide(member: Member, previous: NodeInfo | undefined): void {
+  #hideMember(member: Member, previous: NodeInfo | undefined): void {
     const wasAnnounced = member.isAnnounced;
     member.isAnnounced = false;
     if (wasAnnounced && previous !== undefined) this.#context.emit({ kind: 'nodeReaped', node: previous });
@@ -532,7 +542,7 @@ export class ClusterView {
    * Queues the member's current state for gossip. If the member is suspect or failed, `from` is the
    * node that made the accusation.
    */
-  #spread(member: Member, from = ''): void {
+  #gossipMemberState(member: Member, from = ''): void {
     this.#gossip.spread({ kind: member.state, ...toRecord(member), from });
   }
 }
@@ -570,7 +580,7 @@ const LONG_SILENCE_MS = 60_000;
 
 /**
  * `bound` cleans up only when the number of down members exceeds the limit times this factor, plus
- * `SURPLUS_ITEMS`. The margin avoids sorting the members after every update.
+ * `TOMBSTONE_SLACK_COUNT`. The margin avoids sorting the members after every update.
  */
-const SURPLUS_FACTOR = 1.25;
-const SURPLUS_ITEMS = 64;
+const TOMBSTONE_SLACK_FACTOR = 1.25;
+const TOMBSTONE_SLACK_COUNT = 64;

@@ -60,7 +60,7 @@ export class SwimContext {
   /** How many times a member has been declared failed since the start. */
   failures = 0;
   readonly #effects: SwimEffect[] = [];
-  #sequence: number;
+  #sequenceNumber: number;
 
   constructor(options: ContextOptions) {
     this.clusterName = options.clusterName;
@@ -75,7 +75,7 @@ export class SwimContext {
     this.probeList = new ProbeList(this.table, options.random);
     this.timers = new TimerBook(this.#effects);
     this.epochs = new EpochClock(options.self.epoch, options.wallNow);
-    this.#sequence = Math.floor(options.random.next() * 0x1_0000_0000);
+    this.#sequenceNumber = Math.floor(options.random.next() * 0x1_0000_0000);
   }
 
   /** Whether the local node still fetches membership updates from other nodes. */
@@ -95,8 +95,8 @@ export class SwimContext {
 
   /** Returns the next 32-bit sequence number, which matches a ping or request to its response. */
   nextSequence(): number {
-    this.#sequence = (this.#sequence + 1) >>> 0;
-    return this.#sequence;
+    this.#sequenceNumber = (this.#sequenceNumber + 1) >>> 0;
+    return this.#sequenceNumber;
   }
 
   push(effect: SwimEffect): void {
@@ -213,8 +213,8 @@ function createCounters(): SwimCounters {
  */
 class TimerBook {
   readonly #effects: SwimEffect[];
-  readonly #current = new Map<string, SwimTimer>();
-  #generation = 0;
+  readonly #activeTimers = new Map<string, SwimTimer>();
+  #timerGeneration = 0;
 
   constructor(effects: SwimEffect[]) {
     this.#effects = effects;
@@ -222,21 +222,21 @@ class TimerBook {
 
   set(kind: TimerKind, key: string | number, afterMs: number): void {
     this.cancel(kind, key);
-    this.#generation += 1;
-    const timer: SwimTimer = { kind, key, generation: this.#generation };
-    this.#current.set(timerId(kind, key), timer);
+    this.#timerGeneration += 1;
+    const timer: SwimTimer = { kind, key, generation: this.#timerGeneration };
+    this.#activeTimers.set(timerId(kind, key), timer);
     this.#effects.push({ kind: 'scheduleTimer', timer, afterMs: Math.max(0, afterMs) });
   }
 
   cancel(kind: TimerKind, key: string | number): void {
-    const timer = this.#current.get(timerId(kind, key));
+    const timer = this.#activeTimers.get(timerId(kind, key));
     if (timer === undefined) return;
-    this.#current.delete(timerId(kind, key));
+    this.#activeTimers.delete(timerId(kind, key));
     this.#effects.push({ kind: 'cancelTimer', timer });
   }
 
   isSet(kind: TimerKind, key: string | number): boolean {
-    return this.#current.has(timerId(kind, key));
+    return this.#activeTimers.has(timerId(kind, key));
   }
 
   /**
@@ -245,14 +245,14 @@ class TimerBook {
    */
   claim(timer: SwimTimer): boolean {
     const name = timerId(timer.kind, timer.key);
-    if (this.#current.get(name)?.generation !== timer.generation) return false;
-    this.#current.delete(name);
+    if (this.#activeTimers.get(name)?.generation !== timer.generation) return false;
+    this.#activeTimers.delete(name);
     return true;
   }
 
   cancelAll(): void {
-    for (const timer of this.#current.values()) this.#effects.push({ kind: 'cancelTimer', timer });
-    this.#current.clear();
+    for (const timer of this.#activeTimers.values()) this.#effects.push({ kind: 'cancelTimer', timer });
+    this.#activeTimers.clear();
   }
 }
 

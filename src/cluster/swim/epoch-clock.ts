@@ -11,7 +11,7 @@ export class EpochClock {
    */
   #behindMs = 0;
   #startedAtMs = 0;
-  #now = 0;
+  #lastTickAt = 0;
 
   /**
    * @param epoch the current time in milliseconds since 1970
@@ -40,7 +40,7 @@ export class EpochClock {
   }
 
   get #monotonicEpoch(): number {
-    return Math.floor(this.#initialEpoch + this.#now - this.#startedAtMs);
+    return Math.floor(this.#initialEpoch + this.#lastTickAt - this.#startedAtMs);
   }
 
   /**
@@ -48,12 +48,12 @@ export class EpochClock {
    */
   start(now: number): void {
     this.#startedAtMs = now;
-    this.#now = now;
+    this.#lastTickAt = now;
   }
 
   /** Advances this clock to the monotonic time `now`. */
   tick(now: number): void {
-    this.#now = now;
+    this.#lastTickAt = now;
   }
 
   /**
@@ -78,8 +78,8 @@ export class EpochClock {
   isPossible(epoch: number, known = 0): boolean {
     // This case covers nearly every datagram, so it is handled without reading the clock.
     if (epoch <= known) return true;
-    const limit = this.present + MAX_AHEAD_MS;
-    return epoch <= Math.max(limit, Math.min(known, limit) + MAX_STEP_MS);
+    const maxPossibleEpoch = this.present + MAX_AHEAD_MS;
+    return epoch <= Math.max(maxPossibleEpoch, Math.min(known, maxPossibleEpoch) + MAX_STEP_MS);
   }
 }
 

@@ -72,7 +72,7 @@ export const joinRequestCodec: Codec<JoinRequest> = {
       clusterName: reader.readString(),
       minVersion: reader.readVarint(),
       maxVersion: reader.readVarint(),
-      self: readSelf(reader),
+      self: readSenderRecord(reader),
     };
   },
 };
@@ -121,12 +121,19 @@ export type JoinReply =
  */
 export type JoinRefusal = 'clusterName' | 'protocolVersion' | 'nameConflict' | 'leaving' | 'self' | 'full';
 
-const REFUSALS: readonly JoinRefusal[] = ['clusterName', 'protocolVersion', 'nameConflict', 'leaving', 'self', 'full'];
+const JOIN_REFUSALS: readonly JoinRefusal[] = [
+  'clusterName',
+  'protocolVersion',
+  'nameConflict',
+  'leaving',
+  'self',
+  'full',
+];
 
 export const joinReplyCodec: Codec<JoinReply> = {
   encode(value, writer) {
     if (value.kind === 'refused') {
-      writer.writeUint8(1 + REFUSALS.indexOf(value.reason));
+      writer.writeUint8(1 + JOIN_REFUSALS.indexOf(value.reason));
       writer.writeString(value.message);
       writer.writeString(value.ownerAddress ?? '');
       return;
@@ -140,20 +147,20 @@ export const joinReplyCodec: Codec<JoinReply> = {
     writer.writeVarint(value.presentEpoch);
   },
   decode(reader) {
-    const kind = reader.readUint8();
-    if (kind === 0) return readAccepted(reader);
-    const reason = REFUSALS[kind - 1];
-    if (reason === undefined) throw new MalformedBytesError(`an unknown reason for a refusal, ${kind}`);
+    const replyKind = reader.readUint8();
+    if (replyKind === 0) return readAcceptedReply(reader);
+    const refusalReason = JOIN_REFUSALS[replyKind - 1];
+    if (refusalReason === undefined) throw new MalformedBytesError(`an unknown reason for a refusal, ${replyKind}`);
     const message = reader.readString();
     const ownerAddress = readOptionalAddress(reader);
-    return { kind: 'refused', reason, message, ...(ownerAddress === '' ? {} : { ownerAddress }) };
+    return { kind: 'refused', reason: refusalReason, message, ...(ownerAddress === '' ? {} : { ownerAddress }) };
   },
 };
 
-function readAccepted(reader: ByteReader): JoinReply {
+function readAcceptedReply(reader: ByteReader): JoinReply {
   const version = reader.readVarint();
-  const sender = readSelf(reader);
-  const floor = reader.readVarint();
+  const sender = readSenderRecord(reader);
+  const encodedEpochFloor = reader.readVarint();
   const members = readRecords(reader);
   const hasMore = reader.readUint8() === 1;
   // Seeds of older releases do not send their current time. Use their start time as a lower bound.
@@ -162,7 +169,7 @@ function readAccepted(reader: ByteReader): JoinReply {
     kind: 'accepted',
     version,
     sender,
-    epochFloor: floor === 0 ? undefined : floor - 1,
+    epochFloor: encodedEpochFloor === 0 ? undefined : encodedEpochFloor - 1,
     members,
     hasMore,
     presentEpoch,
@@ -201,12 +208,12 @@ export const syncRequestCodec: Codec<SyncRequest> = {
   },
   decode(reader) {
     const clusterName = reader.readString();
-    const sender = readSelf(reader);
-    const page = reader.readVarint();
-    const pages = reader.readVarint();
-    if (page >= pages) throw new MalformedBytesError(`page ${page} of ${pages}`);
+    const sender = readSenderRecord(reader);
+    const pageNumber = reader.readVarint();
+    const pageCount = reader.readVarint();
+    if (pageNumber >= pageCount) throw new MalformedBytesError(`page ${pageNumber} of ${pageCount}`);
     const digest = reader.readUint8() === 0 ? undefined : readList(reader, MAX_DIGEST_ENTRIES, readDigestEntry);
-    return { clusterName, sender, page, pages, digest, records: readRecords(reader) };
+    return { clusterName, sender, page: pageNumber, pages: pageCount, digest, records: readRecords(reader) };
   },
 };
 
@@ -231,7 +238,7 @@ export const syncReplyCodec: Codec<SyncReply> = {
   },
   decode(reader) {
     return {
-      sender: readSelf(reader),
+      sender: readSenderRecord(reader),
       records: readRecords(reader),
       wanted: readList(reader, MAX_DIGEST_ENTRIES, readNodeId),
       hasMore: reader.readUint8() === 1,
@@ -257,10 +264,10 @@ export const tagsRequestCodec: Codec<TagsRequest> = {
   },
   decode(reader) {
     const clusterName = reader.readString();
-    const wanted = readList(reader, MAX_TAGS_ASKED, () => {
+    const requestedTags = readList(reader, MAX_TAGS_ASKED, () => {
       return { nodeId: readNodeId(reader), hash: reader.readRawView(HASH_BYTES).toString('hex') };
     });
-    return { clusterName, wanted };
+    return { clusterName, wanted: requestedTags };
   },
 };
 
@@ -285,20 +292,20 @@ export const tagsReplyCodec: Codec<TagsReply> = {
 
 /** Reads encoded tags into a copy, because a view would keep the whole message in memory. */
 function readEncodedTags(reader: ByteReader): Uint8Array {
-  const view = reader.readBytesView();
-  if (view.length > MAX_ENCODED_TAG_BYTES) throw new MalformedBytesError(`tags take ${view.length} bytes`);
-  return Uint8Array.from(view);
+  const tagBytes = reader.readBytesView();
+  if (tagBytes.length > MAX_ENCODED_TAG_BYTES) throw new MalformedBytesError(`tags take ${tagBytes.length} bytes`);
+  return Uint8Array.from(tagBytes);
 }
 
 /** Returns an upper bound for the encoded size of a record, in bytes. */
 export function recordBytes(record: MemberRecord): number {
-  let bytes = RECORD_FIXED_BYTES + 3 * (record.nodeId.length + record.address.length + record.gossipAddress.length);
-  for (const [key, value] of Object.entries(record.tags)) bytes += 4 + 3 * (key.length + value.length);
-  return record.tagsReference === undefined ? bytes : bytes + HASH_BYTES + 4;
+  let byteCount = RECORD_FIXED_BYTES + 3 * (record.nodeId.length + record.address.length + record.gossipAddress.length);
+  for (const [key, value] of Object.entries(record.tags)) byteCount += 4 + 3 * (key.length + value.length);
+  return record.tagsReference === undefined ? byteCount : byteCount + HASH_BYTES + 4;
 }
 
 function writeRecord(writer: ByteWriter, record: MemberRecord): void {
-  writeSized(writer, () => {
+  writeLengthPrefixed(writer, () => {
     writeDigestBody(writer, record);
     writer.writeString(record.address);
     writer.writeString(record.gossipAddress);
@@ -311,28 +318,34 @@ function writeRecord(writer: ByteWriter, record: MemberRecord): void {
  * message synchronously, so an unlimited list could block the event loop.
  */
 function readRecords(reader: ByteReader): MemberRecord[] {
-  let bytes = 0;
+  let totalBytes = 0;
   return readList(reader, MAX_RECORDS_BYTES / RECORD_FIXED_BYTES, () => {
-    const start = reader.position;
+    const startOffset = reader.position;
     const record = readRecord(reader);
     // Count the bytes actually read if they exceed the record's size. Duplicate tags and unknown
     // extensions take time to parse, but do not appear in the decoded record.
-    bytes += Math.max(recordBytes(record), reader.position - start);
-    if (bytes > MAX_RECORDS_BYTES) throw new MalformedBytesError(`records take more than ${MAX_RECORDS_BYTES} bytes`);
+    totalBytes += Math.max(recordBytes(record), reader.position - startOffset);
+    if (totalBytes > MAX_RECORDS_BYTES)
+      throw new MalformedBytesError(`records take more than ${MAX_RECORDS_BYTES} bytes`);
     return record;
   });
 }
 
 function readRecord(reader: ByteReader): MemberRecord {
-  return readSized(reader, () => {
-    const entry = readDigestBody(reader);
-    const addressOf = isActive(entry.state) ? readAddress : readOptionalAddress;
-    return { ...entry, address: addressOf(reader), gossipAddress: addressOf(reader), ...readAnnouncedTags(reader) };
+  return readLengthPrefixed(reader, () => {
+    const digestEntry = readDigestBody(reader);
+    const readMemberAddress = isActive(digestEntry.state) ? readAddress : readOptionalAddress;
+    return {
+      ...digestEntry,
+      address: readMemberAddress(reader),
+      gossipAddress: readMemberAddress(reader),
+      ...readAnnouncedTags(reader),
+    };
   });
 }
 
 /** Reads the sender's own record, which must include its addresses. */
-function readSelf(reader: ByteReader): MemberRecord {
+function readSenderRecord(reader: ByteReader): MemberRecord {
   const record = readRecord(reader);
   if (record.address === '' || record.gossipAddress === '')
     throw new MalformedBytesError('a sender without an address');
@@ -340,16 +353,16 @@ function readSelf(reader: ByteReader): MemberRecord {
 }
 
 function writeDigestEntry(writer: ByteWriter, entry: DigestEntry): void {
-  writeSized(writer, () => {
+  writeLengthPrefixed(writer, () => {
     writeDigestBody(writer, entry);
     if (entry.checksum !== undefined) writer.writeUint32(entry.checksum);
   });
 }
 
 function readDigestEntry(reader: ByteReader): DigestEntry {
-  return readSized(reader, () => {
-    const entry = readDigestBody(reader);
-    return reader.remaining < 4 ? entry : { ...entry, checksum: reader.readUint32() };
+  return readLengthPrefixed(reader, () => {
+    const digestEntry = readDigestBody(reader);
+    return reader.remaining < 4 ? digestEntry : { ...digestEntry, checksum: reader.readUint32() };
   });
 }
 
@@ -369,24 +382,24 @@ function readDigestBody(reader: ByteReader): MemberVersion {
   };
 }
 
-function writeSized(writer: ByteWriter, write: () => void): void {
-  const lengthAt = writer.position;
+function writeLengthPrefixed(writer: ByteWriter, write: () => void): void {
+  const lengthOffset = writer.position;
   writer.writeUint16(0);
   write();
-  writeLength(writer, lengthAt);
+  writeLength(writer, lengthOffset);
 }
 
-function readSized<T>(reader: ByteReader, read: () => T): T {
-  const length = reader.readUint16();
+function readLengthPrefixed<T>(reader: ByteReader, read: () => T): T {
+  const byteLength = reader.readUint16();
   const outerEnd = reader.end;
-  const end = reader.skip(length) + length;
-  reader.position = end - length;
-  reader.end = end;
+  const endOffset = reader.skip(byteLength) + byteLength;
+  reader.position = endOffset - byteLength;
+  reader.end = endOffset;
   try {
     return read();
   } finally {
     reader.end = outerEnd;
-    reader.position = end;
+    reader.position = endOffset;
   }
 }
 
@@ -396,9 +409,9 @@ function writeList<T>(writer: ByteWriter, items: readonly T[], write: (writer: B
 }
 
 function readList<T>(reader: ByteReader, maxItems: number, read: (reader: ByteReader) => T): T[] {
-  const count = reader.readCount();
-  if (count > maxItems) throw new MalformedBytesError(`a list of ${count} items is too long`);
-  return Array.from({ length: count }, () => read(reader));
+  const itemCount = reader.readCount();
+  if (itemCount > maxItems) throw new MalformedBytesError(`a list of ${itemCount} items is too long`);
+  return Array.from({ length: itemCount }, () => read(reader));
 }
 
 /** The maximum total size of the records in one message, as {@link recordBytes} counts it. */

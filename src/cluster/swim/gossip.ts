@@ -13,7 +13,7 @@ import { type AlivePart, MAX_PARTS, type NewsPart, type Part, writeHeader, write
  */
 export class Gossip {
   readonly #context: SwimContext;
-  readonly #writer = new ByteWriter(2048);
+  readonly #datagramWriter = new ByteWriter(2048);
   readonly #partWriter = new ByteWriter(1024);
 
   constructor(context: SwimContext) {
@@ -30,7 +30,7 @@ export class Gossip {
     const serviceLoads = parts.length === 1 ? this.#context.self.serviceLoads : undefined;
     for (const part of parts)
       writePart(
-        this.#writer,
+        this.#datagramWriter,
         serviceLoads && (part.kind === 'ping' || part.kind === 'ack') ? { ...part, serviceLoads } : part,
       );
     this.#appendUpdates(MAX_PARTS - parts.length);
@@ -51,14 +51,14 @@ export class Gossip {
 
   /** Queues a membership update for gossip, replacing any queued updates about the same node. */
   spread(part: NewsPart): void {
-    this.#context.queue.replace(part.nodeId, this.#encode(part));
-    this.#schedule();
+    this.#context.queue.replace(part.nodeId, this.#encodePart(part));
+    this.#scheduleGossip();
   }
 
   /** Queues a membership update for gossip, and keeps the queued updates about the same node. */
   spreadAlso(part: NewsPart): void {
-    this.#context.queue.add(part.nodeId, this.#encode(part));
-    this.#schedule();
+    this.#context.queue.add(part.nodeId, this.#encodePart(part));
+    this.#scheduleGossip();
   }
 
   /** Returns the local node's announcement: an `alive` update with its addresses and tags. */
@@ -82,26 +82,26 @@ export class Gossip {
    * because the rounds stop while there is no node to send to.
    */
   wake(): void {
-    if (this.#context.queue.size > 0) this.#schedule();
+    if (this.#context.queue.size > 0) this.#scheduleGossip();
   }
 
-  #schedule(): void {
+  #scheduleGossip(): void {
     const { timers, settings, random } = this.#context;
     if (!timers.isSet('gossip', 0)) timers.set('gossip', 0, settings.gossipIntervalMs * random.next());
   }
 
   #chooseTargets(now: number): readonly Member[] {
     const { table, settings, random } = this.#context;
-    const active = table.sampleActive(settings.gossipFanout, random, hasAddress);
-    const sinceMs = now - settings.gossipToFailedMs;
-    const [failed] = table.sampleDown(1, random, (member) => {
-      return member.state === 'failed' && member.stateSinceMs >= sinceMs && hasAddress(member);
+    const activeTargets = table.sampleActive(settings.gossipFanout, random, hasAddress);
+    const failedSinceMs = now - settings.gossipToFailedMs;
+    const [failedMember] = table.sampleDown(1, random, (member) => {
+      return member.state === 'failed' && member.stateSinceMs >= failedSinceMs && hasAddress(member);
     });
     // A recently failed node replaces one of the targets about as often as it would if the targets
     // were drawn uniformly from all members, both active and down.
-    const share = table.down.length / (table.down.length + table.active.length);
-    if (failed === undefined || random.next() >= share * settings.gossipFanout) return active;
-    return [...active.slice(0, settings.gossipFanout - 1), failed];
+    const downFraction = table.down.length / (table.down.length + table.active.length);
+    if (failedMember === undefined || random.next() >= downFraction * settings.gossipFanout) return activeTargets;
+    return [...activeTargets.slice(0, settings.gossipFanout - 1), failedMember];
   }
 
   /**
@@ -112,37 +112,37 @@ export class Gossip {
     for (let i = 0; i < MAX_DATAGRAMS_PER_TARGET; i++) {
       const queuedBefore = this.#context.queue.size;
       this.#beginDatagram();
-      const headerEnd = this.#writer.position;
+      const headerEnd = this.#datagramWriter.position;
       this.#appendUpdates(MAX_PARTS);
-      if (this.#writer.position === headerEnd) return;
+      if (this.#datagramWriter.position === headerEnd) return;
       this.#sendDatagram(to);
-      if (queuedBefore < LONG_QUEUE) return;
+      if (queuedBefore < LONG_QUEUE_LENGTH) return;
     }
   }
 
   #beginDatagram(): void {
-    this.#writer.reset();
-    writeHeader(this.#writer, this.#context.self);
+    this.#datagramWriter.reset();
+    writeHeader(this.#datagramWriter, this.#context.self);
   }
 
   #appendUpdates(parts: number): void {
     const { queue, settings, clusterSize, loss } = this.#context;
     if (queue.size === 0) return;
-    const limit = Math.ceil(transmitLimit(settings.retransmitMult, clusterSize) * loss.resendFactor);
-    const bytes = settings.maxDatagramBytes - this.#writer.position;
-    queue.take({ bytes, parts }, limit, (item) => this.#writer.writeRaw(item));
+    const maxTransmits = Math.ceil(transmitLimit(settings.retransmitMult, clusterSize) * loss.resendFactor);
+    const bytesLeft = settings.maxDatagramBytes - this.#datagramWriter.position;
+    queue.take({ bytes: bytesLeft, parts }, maxTransmits, (item) => this.#datagramWriter.writeRaw(item));
   }
 
   #sendDatagram(to: string): void {
-    const bytes = this.#writer.take();
+    const datagramBytes = this.#datagramWriter.take();
     const { counters, phase } = this.#context;
     if (phase === 'watching') return;
     counters.datagramsSent += 1;
-    counters.bytesSent += bytes.length;
-    this.#context.push({ kind: 'sendDatagram', to, bytes });
+    counters.bytesSent += datagramBytes.length;
+    this.#context.push({ kind: 'sendDatagram', to, bytes: datagramBytes });
   }
 
-  #encode(part: Part): Uint8Array {
+  #encodePart(part: Part): Uint8Array {
     this.#partWriter.reset();
     writePart(this.#partWriter, part);
     return this.#partWriter.take();
@@ -153,5 +153,5 @@ export class Gossip {
  * With this many queued updates or more, each target gets several datagrams in a round, because a
  * single datagram would drain the queue too slowly.
  */
-const LONG_QUEUE = 32;
+const LONG_QUEUE_LENGTH = 32;
 const MAX_DATAGRAMS_PER_TARGET = 4;

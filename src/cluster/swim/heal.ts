@@ -62,7 +62,7 @@ export class Heal {
     const isAlone = this.#context.table.active.length === 0;
     this.#context.push({ kind: 'joinSeeds', reason: isAlone ? 'alone' : 'periodic' });
     if (isAlone) this.#scheduleRejoinWhileAlone();
-    else this.#scheduleRejoin(this.#jitter());
+    else this.#scheduleRejoin(this.#jitterFactor());
   }
 
   /**
@@ -72,9 +72,9 @@ export class Heal {
     const { table, random, clusterSize } = this.#context;
     this.#reconnectRound += 1;
     this.#scheduleReconnect();
-    const failed = table.down.filter(isReconnectable);
-    if (random.next() >= failed.length / clusterSize) return;
-    const member = failed[randomInteger(random, failed.length)];
+    const failedMembers = table.down.filter(isReconnectable);
+    if (random.next() >= failedMembers.length / clusterSize) return;
+    const member = failedMembers[randomInteger(random, failedMembers.length)];
     if (member !== undefined) this.#context.requestSync(member, 'reconnect');
   }
 
@@ -106,15 +106,15 @@ export class Heal {
   #scheduleReconnect(): void {
     const { settings, timers } = this.#context;
     if (settings.reconnectIntervalMs === 0) return;
-    const share = 2 ** Math.min(0, this.#reconnectRound - 3);
-    timers.set('reconnect', 0, settings.reconnectIntervalMs * share * this.#jitter());
+    const intervalFraction = 2 ** Math.min(0, this.#reconnectRound - 3);
+    timers.set('reconnect', 0, settings.reconnectIntervalMs * intervalFraction * this.#jitterFactor());
   }
 
   #scheduleRejoinWhileAlone(): void {
     const { settings, timers } = this.#context;
     const delayMs = Math.min(settings.aloneRejoinMs, FIRST_REJOIN_DELAY_MS * 2 ** this.#rejoinAttempts);
     this.#rejoinAttempts += 1;
-    timers.set('seeds', 0, delayMs * this.#jitter());
+    timers.set('seeds', 0, delayMs * this.#jitterFactor());
   }
 
   #scheduleRejoin(share: number): void {
@@ -124,7 +124,7 @@ export class Heal {
   }
 
   /** Returns a random factor between 0.75 and 1.25. */
-  #jitter(): number {
+  #jitterFactor(): number {
     return 0.75 + this.#context.random.next() / 2;
   }
 }

@@ -15,30 +15,30 @@ import type { SwimContext } from './context.ts';
  * | the event loop was blocked for more than half a probe timeout | +1 |
  */
 export class HealthScore {
-  readonly #limit: number;
-  #score = 0;
+  readonly #maxScore: number;
+  #healthScore = 0;
 
   /** @param limit the exclusive upper bound of the score */
   constructor(limit: number) {
-    this.#limit = limit;
+    this.#maxScore = limit;
   }
 
   get score(): number {
-    return this.#score;
+    return this.#healthScore;
   }
 
   /** The worst possible score. */
   get max(): number {
-    return this.#limit - 1;
+    return this.#maxScore - 1;
   }
 
   add(change: number): void {
-    this.#score = Math.min(this.max, Math.max(0, this.#score + change));
+    this.#healthScore = Math.min(this.max, Math.max(0, this.#healthScore + change));
   }
 
   /** Multiplies a duration by the score plus one, so a healthy node's durations are unchanged. */
   scale(durationMs: number): number {
-    return durationMs * (this.#score + 1);
+    return durationMs * (this.#healthScore + 1);
   }
 }
 

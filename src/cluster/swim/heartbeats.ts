@@ -16,7 +16,7 @@ export class Heartbeats {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #prober: Prober;
-  readonly #inFlight = new Map<string, { readonly sequence: number; readonly sentMs: number }>();
+  readonly #pendingHeartbeats = new Map<string, { readonly sequence: number; readonly sentMs: number }>();
   /**
    * For each peer whose phi has triggered a probe, the time until which its phi may not trigger
    * another one. The regular probes continue in the meantime.
@@ -47,9 +47,9 @@ export class Heartbeats {
    * heartbeat.
    */
   handleAck(sender: Member, sequence: number, now: number): boolean {
-    const heartbeat = this.#inFlight.get(sender.nodeId);
+    const heartbeat = this.#pendingHeartbeats.get(sender.nodeId);
     if (heartbeat === undefined || heartbeat.sequence !== sequence) return false;
-    this.#inFlight.delete(sender.nodeId);
+    this.#pendingHeartbeats.delete(sender.nodeId);
     this.#prober.recordRoundTrip(now - heartbeat.sentMs);
     this.#context.phi.heartbeat(sender.nodeId, now);
     this.#context.timers.cancel('phiCheck', sender.nodeId);
@@ -63,9 +63,9 @@ export class Heartbeats {
   handlePhiCheck(nodeId: string, now: number): void {
     const { phi, table, settings } = this.#context;
     const member = table.get(nodeId);
-    const crossingMs = phi.crossingMs(nodeId);
-    if (member === undefined || crossingMs === undefined || !isActive(member.state)) return;
-    if (now < crossingMs) return this.#schedulePhiCheck(nodeId, now);
+    const phiCrossingMs = phi.crossingMs(nodeId);
+    if (member === undefined || phiCrossingMs === undefined || !isActive(member.state)) return;
+    if (now < phiCrossingMs) return this.#schedulePhiCheck(nodeId, now);
     if (this.#isCoolingDown(nodeId, now)) return;
     this.#cooldownUntilMs.set(nodeId, now + COOLDOWN_ROUNDS * settings.heartbeatIntervalMs);
     this.#prober.begin(member, now, true);
@@ -76,14 +76,14 @@ export class Heartbeats {
    * loop was blocked, when a missing ack says nothing about the peer.
    */
   voidAll(now: number): void {
-    this.#inFlight.clear();
+    this.#pendingHeartbeats.clear();
     this.#context.phi.restart(now);
   }
 
   #sendHeartbeat(member: Member, now: number): void {
     const sequence = this.#context.nextSequence();
     this.#context.phi.begin(member.nodeId, now);
-    this.#inFlight.set(member.nodeId, { sequence, sentMs: now });
+    this.#pendingHeartbeats.set(member.nodeId, { sequence, sentMs: now });
     this.#context.counters.heartbeatsSent += 1;
     this.#gossip.ping(member, sequence);
   }
@@ -94,10 +94,14 @@ export class Heartbeats {
    */
   #schedulePhiCheck(nodeId: string, now: number): void {
     const { phi, timers, settings } = this.#context;
-    const crossingMs = phi.crossingMs(nodeId);
-    if (crossingMs === undefined || crossingMs - now > settings.heartbeatIntervalMs || this.#isCoolingDown(nodeId, now))
+    const phiCrossingMs = phi.crossingMs(nodeId);
+    if (
+      phiCrossingMs === undefined ||
+      phiCrossingMs - now > settings.heartbeatIntervalMs ||
+      this.#isCoolingDown(nodeId, now)
+    )
       return;
-    timers.set('phiCheck', nodeId, crossingMs - now);
+    timers.set('phiCheck', nodeId, phiCrossingMs - now);
   }
 
   #isCoolingDown(nodeId: string, now: number): boolean {
@@ -106,7 +110,8 @@ export class Heartbeats {
 
   #forgetUnwatched(): void {
     const { phi } = this.#context;
-    for (const nodeId of this.#inFlight.keys()) if (!phi.isWatched(nodeId)) this.#inFlight.delete(nodeId);
+    for (const nodeId of this.#pendingHeartbeats.keys())
+      if (!phi.isWatched(nodeId)) this.#pendingHeartbeats.delete(nodeId);
     for (const nodeId of this.#cooldownUntilMs.keys()) if (!phi.isWatched(nodeId)) this.#cooldownUntilMs.delete(nodeId);
   }
 }

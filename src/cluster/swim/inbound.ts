@@ -32,11 +32,11 @@ import type { Prober, Relay } from './prober.ts';
  */
 export class Inbound {
   readonly #context: SwimContext;
-  readonly #parts: InboundParts;
+  readonly #dependencies: InboundDependencies;
 
-  constructor(context: SwimContext, parts: InboundParts) {
+  constructor(context: SwimContext, parts: InboundDependencies) {
     this.#context = context;
-    this.#parts = parts;
+    this.#dependencies = parts;
   }
 
   handleDatagram(bytes: Uint8Array, from: string, now: number): void {
@@ -45,8 +45,8 @@ export class Inbound {
     counters.datagramsReceived += 1;
     const datagram = readDatagram(bytes);
     if (typeof datagram === 'string') return this.#context.drop(datagram, from);
-    for (const reason of datagram.dropped) this.#context.drop(reason, from);
-    const sender = this.#admit(datagram, from, now);
+    for (const dropReason of datagram.dropped) this.#context.drop(dropReason, from);
+    const sender = this.#admitSender(datagram, from, now);
     if (sender === undefined) return;
     for (const part of datagram.parts) this.#handlePart(part, { sender, epoch: datagram.header.epoch, now });
   }
@@ -55,15 +55,15 @@ export class Inbound {
    * Checks the sender of a datagram and records the contact. Returns the sender's member record, or
    * undefined if the datagram's parts must not be handled.
    */
-  #admit(datagram: Datagram, from: string, now: number): Member | undefined {
+  #admitSender(datagram: Datagram, from: string, now: number): Member | undefined {
     const { header } = datagram;
     const { self, table, expelled, epochs } = this.#context;
-    const { view, heal, loads } = this.#parts;
+    const { view, heal, loads } = this.#dependencies;
     if (header.nodeId === self.nodeId) return this.#handleDuplicateNode(datagram, from, now);
-    if (expelled.has(header.nodeId)) return this.#refuse('expelled', from);
-    const known = table.get(header.nodeId);
-    if (!epochs.isPossible(header.epoch, known?.epoch)) return this.#refuse('futureLife', from);
-    if (known === undefined || header.epoch > known.epoch) {
+    if (expelled.has(header.nodeId)) return this.#refuseDatagram('expelled', from);
+    const knownMember = table.get(header.nodeId);
+    if (!epochs.isPossible(header.epoch, knownMember?.epoch)) return this.#refuseDatagram('futureLife', from);
+    if (knownMember === undefined || header.epoch > knownMember.epoch) {
       // Announcements carry their own version, so they are safe to apply even if the sender is
       // unknown. The sender's own announcement may be among them, and provides the address for
       // responses.
@@ -76,7 +76,7 @@ export class Inbound {
     }
     if (header.epoch < member.epoch) {
       if (from === member.gossipAddress) heal.sendYouAre(member, now);
-      return this.#refuse('oldLife', from);
+      return this.#refuseDatagram('oldLife', from);
     }
     if (header.epoch > member.epoch) {
       heal.syncAboutSender(member, now);
@@ -85,15 +85,15 @@ export class Inbound {
     member.lastContactMs = now;
     this.#context.lastHeardMs = now;
     this.#context.phi.contact(member.nodeId, now);
-    const [first] = datagram.parts;
-    if (first?.kind === 'ping' || first?.kind === 'ack')
-      member.serviceLoads = first.serviceLoads ?? member.serviceLoads;
+    const [firstPart] = datagram.parts;
+    if (firstPart?.kind === 'ping' || firstPart?.kind === 'ack')
+      member.serviceLoads = firstPart.serviceLoads ?? member.serviceLoads;
     loads.recordLoad(member, header.load, now);
     if (member.state !== 'alive') heal.sendYouAre(member, now);
     return member;
   }
 
-  #refuse(reason: 'expelled' | 'futureLife' | 'oldLife' | 'ownId', from: string): undefined {
+  #refuseDatagram(reason: 'expelled' | 'futureLife' | 'oldLife' | 'ownId', from: string): undefined {
     this.#context.drop(reason, from);
   }
 
@@ -105,7 +105,7 @@ export class Inbound {
    */
   #handleDuplicateNode({ parts }: Datagram, from: string, now: number): undefined {
     const { self } = this.#context;
-    const { nameGuard } = this.#parts;
+    const { nameGuard } = this.#dependencies;
     const announcement = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
     // If an older instance pings the current epoch, it must have learned of the current instance.
     // So the datagram is not a delayed one from before a restart, but comes from a second running
@@ -115,12 +115,12 @@ export class Inbound {
     );
     if (isPingForLocalNode && announcement?.kind === 'alive' && announcement.epoch < self.epoch)
       nameGuard.reportDuplicate(announcement.address, now);
-    this.#refuse('ownId', from);
+    this.#refuseDatagram('ownId', from);
   }
 
-  #handlePart(part: Part, source: Source): void {
+  #handlePart(part: Part, source: PartSource): void {
     const { sender, now } = source;
-    const { view, prober, relay, nameGuard } = this.#parts;
+    const { view, prober, relay, nameGuard } = this.#dependencies;
     switch (part.kind) {
       case 'ping':
         return this.#handlePing(part, sender.gossipAddress);
@@ -149,7 +149,7 @@ export class Inbound {
 
   #handlePing(part: PingPart, to: string): void {
     const { self } = this.#context;
-    const { gossip } = this.#parts;
+    const { gossip } = this.#dependencies;
     if (part.targetId === self.nodeId && part.targetEpoch === self.epoch) {
       return gossip.send(to, { kind: 'ack', sequence: part.sequence });
     }
@@ -158,8 +158,8 @@ export class Inbound {
     if (part.targetId === self.nodeId && part.targetEpoch < self.epoch) gossip.send(to, gossip.selfPart());
   }
 
-  #handleAck(sequence: number, { sender, epoch, now }: Source): void {
-    const { prober, relay, heartbeats, nameGuard, loads } = this.#parts;
+  #handleAck(sequence: number, { sender, epoch, now }: PartSource): void {
+    const { prober, relay, heartbeats, nameGuard, loads } = this.#dependencies;
     if (epoch !== sender.epoch) return;
     const isMatched =
       heartbeats.handleAck(sender, sequence, now) ||
@@ -176,7 +176,7 @@ export class Inbound {
    */
   #handleYouAre(part: YouArePart, to: string): void {
     const { self } = this.#context;
-    const { gossip, localNode } = this.#parts;
+    const { gossip, localNode } = this.#dependencies;
     localNode.hear(part);
     const { nodeId, epoch, incarnation } = self;
     if (part.epoch <= epoch)
@@ -185,7 +185,7 @@ export class Inbound {
 }
 
 /** The components of the engine to which `Inbound` dispatches the contents of a datagram. */
-interface InboundParts {
+interface InboundDependencies {
   readonly gossip: Gossip;
   readonly localNode: LocalNode;
   readonly view: ClusterView;
@@ -197,7 +197,7 @@ interface InboundParts {
   readonly loads: LoadFollower;
 }
 
-interface Source {
+interface PartSource {
   readonly sender: Member;
   /**
    * The sender's epoch according to the datagram's header, which can be newer than `sender.epoch`.

@@ -19,12 +19,12 @@ import { fitRecords, isWorthSending } from './sync.ts';
  */
 export class Join {
   readonly #context: SwimContext;
-  readonly #parts: JoinParts;
+  readonly #components: JoinComponents;
   #hasJoined = false;
 
-  constructor(context: SwimContext, parts: JoinParts) {
+  constructor(context: SwimContext, parts: JoinComponents) {
     this.#context = context;
-    this.#parts = parts;
+    this.#components = parts;
   }
 
   createRequest(): JoinRequest {
@@ -38,27 +38,31 @@ export class Join {
    */
   handleRequest(request: JoinRequest, token: number, now: number): void {
     const { self, table } = this.#context;
-    const { nameGuard, view } = this.#parts;
-    const stored = table.get(request.self.nodeId);
-    const reason = this.#refusal(request, stored);
-    if (reason === 'nameConflict') {
+    const { nameGuard, view } = this.#components;
+    const storedMember = table.get(request.self.nodeId);
+    const refusalReason = this.#findRefusal(request, storedMember);
+    if (refusalReason === 'nameConflict') {
       nameGuard.reportDuplicate(request.self.address, now);
       return this.#refuseName(token, request, self);
     }
-    if (reason === 'full' && view.evictSilentSuspect(now)) return this.#accept(request, token, now);
-    if (reason !== undefined)
-      return this.#reply(token, { kind: 'refused', reason, message: this.#refusalMessage(reason, request) });
-    if (stored === undefined || !isActive(stored.state) || stored.address === request.self.address)
-      return this.#accept(request, token, now);
+    if (refusalReason === 'full' && view.evictSilentSuspect(now)) return this.#acceptJoin(request, token, now);
+    if (refusalReason !== undefined)
+      return this.#sendReply(token, {
+        kind: 'refused',
+        reason: refusalReason,
+        message: this.#refusalMessage(refusalReason, request),
+      });
+    if (storedMember === undefined || !isActive(storedMember.state) || storedMember.address === request.self.address)
+      return this.#acceptJoin(request, token, now);
     // An equal epoch means that the stored member is the joining node itself. A malicious member
     // may have announced it with another spelling of its address. Pinging that address would reach
     // the joining node, and report a false conflict.
-    if (stored.epoch === request.self.epoch) return this.#accept(request, token, now);
-    const owner = { ...stored };
-    nameGuard.ask(stored, (hasResponded) => {
-      if (!hasResponded) return this.#accept(request, token, now);
-      nameGuard.reportRefusedJoin(owner, request.self.address);
-      this.#refuseName(token, request, owner);
+    if (storedMember.epoch === request.self.epoch) return this.#acceptJoin(request, token, now);
+    const nameOwner = { ...storedMember };
+    nameGuard.ask(storedMember, (hasResponded) => {
+      if (!hasResponded) return this.#acceptJoin(request, token, now);
+      nameGuard.reportRefusedJoin(nameOwner, request.self.address);
+      this.#refuseName(token, request, nameOwner);
     });
   }
 
@@ -68,28 +72,28 @@ export class Join {
    */
   handleReply(reply: JoinReply, request: JoinRequest, now: number): void {
     const { phase, table, queue, self, epochs } = this.#context;
-    const { view, nameGuard, greeter } = this.#parts;
+    const { view, nameGuard, greeter } = this.#components;
     if (phase !== 'running') return;
     if (reply.kind === 'refused') {
       if (reply.reason === 'nameConflict' && reply.ownerAddress !== undefined)
         nameGuard.reportNameTaken(reply.ownerAddress);
       return;
     }
-    const isFirst = !this.#hasJoined;
+    const isFirstJoin = !this.#hasJoined;
     this.#hasJoined = true;
-    if (isFirst) epochs.heed(reply.presentEpoch);
+    if (isFirstJoin) epochs.heed(reply.presentEpoch);
     if (reply.epochFloor !== undefined && epochs.isPossible(reply.epochFloor, self.epoch))
       this.#applyEpochFloor(reply.epochFloor, request);
     for (const record of [reply.sender, ...reply.members]) {
       view.hearRecord(record, reply.sender.nodeId, now);
       // The other nodes already know these members, so do not gossip what the first join returns.
-      if (isFirst && record.nodeId !== self.nodeId) queue.forget(record.nodeId);
+      if (isFirstJoin && record.nodeId !== self.nodeId) queue.forget(record.nodeId);
     }
     const seed = table.get(reply.sender.nodeId);
-    if (isFirst) greeter.begin(now, reply.hasMore);
+    if (isFirstJoin) greeter.begin(now, reply.hasMore);
     const needsSync = reply.epochFloor !== undefined || (seed !== undefined && !isActive(seed.state));
     if (seed !== undefined && needsSync) this.#context.requestSync(seed, 'joined');
-    else if (seed !== undefined && reply.hasMore) this.#fetchRemainingMembers(seed, isFirst);
+    else if (seed !== undefined && reply.hasMore) this.#fetchRemainingMembers(seed, isFirstJoin);
     if (seed !== undefined && seed.epoch === reply.sender.epoch) seed.lastContactMs = now;
   }
 
@@ -105,7 +109,7 @@ export class Join {
    */
   #applyEpochFloor(epochFloor: number, request: JoinRequest): void {
     const { self } = this.#context;
-    const { localNode } = this.#parts;
+    const { localNode } = this.#components;
     if (epochFloor < request.self.epoch) {
       if (self.epoch === request.self.epoch) localNode.goBackTo(epochFloor);
     } else if (epochFloor > self.epoch || compareVersions(self, request.self) === 0) localNode.goAbove(epochFloor);
@@ -124,7 +128,7 @@ export class Join {
     else if (toGreet === undefined) this.#context.requestSync(seed, 'joined');
   }
 
-  #refusal(request: JoinRequest, stored: Member | undefined): JoinRefusal | undefined {
+  #findRefusal(request: JoinRequest, stored: Member | undefined): JoinRefusal | undefined {
     const { clusterName, self, phase, isFull } = this.#context;
     if (phase !== 'running') return 'leaving';
     if (request.clusterName !== clusterName) return 'clusterName';
@@ -134,26 +138,26 @@ export class Join {
     return request.self.epoch === self.epoch && request.self.address === self.address ? 'self' : 'nameConflict';
   }
 
-  #accept(request: JoinRequest, token: number, now: number): void {
+  #acceptJoin(request: JoinRequest, token: number, now: number): void {
     const { self, table, epochs } = this.#context;
     const { nodeId } = request.self;
     const epochFloor = this.#epochFloor(request.self, table.get(nodeId));
     // If there is an epoch floor, the joining node may still have to change its epoch. Do not store
     // its record yet: the node will announce itself when it has received this reply.
-    if (epochFloor === undefined) this.#parts.view.hearRecord(request.self, nodeId, now);
+    if (epochFloor === undefined) this.#components.view.hearRecord(request.self, nodeId, now);
     // Include the joining node's own entry only if it is not alive, so that the node can refute it.
     const candidates = [...table.all()].filter((member) =>
       member.nodeId === nodeId ? member.state !== 'alive' : isWorthSending(member, now),
     );
     const { records, hasMore } = fitRecords(this.#selectMembers(candidates, nodeId));
-    const members = { members: records, hasMore: hasMore || candidates.length > MAX_REPLY_MEMBERS };
-    this.#reply(token, {
+    const memberPage = { members: records, hasMore: hasMore || candidates.length > MAX_REPLY_MEMBERS };
+    this.#sendReply(token, {
       kind: 'accepted',
       version: GOSSIP_VERSION,
       sender: toRecord(self),
       epochFloor,
       presentEpoch: epochs.own,
-      ...members,
+      ...memberPage,
     });
   }
 
@@ -188,10 +192,10 @@ export class Join {
   #refuseName(token: number, request: JoinRequest, owner: Member): void {
     const { nodeId, address } = request.self;
     const message = `A live node named ${JSON.stringify(nodeId)} answers at ${owner.address}: give the node at ${address} another nodeId`;
-    this.#reply(token, { kind: 'refused', reason: 'nameConflict', message, ownerAddress: owner.address });
+    this.#sendReply(token, { kind: 'refused', reason: 'nameConflict', message, ownerAddress: owner.address });
   }
 
-  #reply(token: number, reply: JoinReply): void {
+  #sendReply(token: number, reply: JoinReply): void {
     this.#context.push({ kind: 'replyJoin', token, reply });
   }
 
@@ -212,7 +216,7 @@ export class Join {
   }
 }
 
-interface JoinParts {
+interface JoinComponents {
   readonly view: ClusterView;
   readonly localNode: LocalNode;
   readonly nameGuard: NameGuard;
@@ -242,7 +246,7 @@ export class Greeter {
   readonly #gossip: Gossip;
   #greetedCount = 0;
   /** The number of active members when the growth of the view was last checked. */
-  #knownCount = 0;
+  #knownMemberCount = 0;
   #growthCheckAtMs = 0;
   #growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
 
@@ -258,7 +262,7 @@ export class Greeter {
   begin(now: number, hasMore: boolean): void {
     const { table } = this.#context;
     this.#greetedCount = 0;
-    this.#knownCount = hasMore ? 0 : table.active.length;
+    this.#knownMemberCount = hasMore ? 0 : table.active.length;
     this.#growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
     this.#growthCheckAtMs = now + this.#growthCheckDelayMs;
     this.#context.toGreet = table.active.map((member) => member.nodeId);
@@ -281,7 +285,7 @@ export class Greeter {
     const { table } = this.#context;
     for (const nodeId of toGreet.splice(0)) {
       const member = table.get(nodeId);
-      if (member === undefined || !isActive(member.state) || this.#greetedCount >= DIRECT_GREETINGS) continue;
+      if (member === undefined || !isActive(member.state) || this.#greetedCount >= MAX_DIRECT_GREETINGS) continue;
       this.#greetedCount += 1;
       this.#gossip.send(member.gossipAddress, this.#gossip.selfPart());
     }
@@ -293,18 +297,18 @@ export class Greeter {
    */
   #syncIfGrown(now: number): boolean {
     const { table, random } = this.#context;
-    const hasGrown = table.active.length > this.#knownCount;
-    this.#knownCount = table.active.length;
+    const hasGrown = table.active.length > this.#knownMemberCount;
+    this.#knownMemberCount = table.active.length;
     this.#growthCheckDelayMs = Math.min(2 * this.#growthCheckDelayMs, MAX_GROWTH_CHECK_MS);
     this.#growthCheckAtMs = now + this.#growthCheckDelayMs * (0.75 + random.next() / 2);
-    const [partner] = hasGrown ? table.sampleActive(1, random) : [];
-    if (partner !== undefined) this.#context.requestSync(partner, 'joined');
+    const [syncPartner] = hasGrown ? table.sampleActive(1, random) : [];
+    if (syncPartner !== undefined) this.#context.requestSync(syncPartner, 'joined');
     return hasGrown;
   }
 }
 
 /** The maximum number of members to which a node announces itself directly after joining. */
-export const DIRECT_GREETINGS = 64;
+export const MAX_DIRECT_GREETINGS = 64;
 
 /**
  * The delay between joining and the first check whether the view has grown. The delay doubles after

@@ -12,7 +12,7 @@ import { isActive } from './node-info.ts';
 export class LoadFollower {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  #followed = new Set<string>();
+  #followedNodeIds = new Set<string>();
   /** The ids of the followed members that have yet to be checked in the current round. */
   #remainingInRound: string[] = [];
   /** The sequence number of the unacknowledged load ping to each member, by node id. */
@@ -23,12 +23,14 @@ export class LoadFollower {
     this.#gossip = gossip;
   }
 
-  /** Replaces the set of followed nodes. Only the first {@link MAX_FOLLOWED} ids are used. */
+  /** Replaces the set of followed nodes. Only the first {@link MAX_FOLLOWED_NODES} ids are used. */
   follow(nodeIds: readonly string[]): void {
-    this.#followed = new Set(nodeIds.slice(0, MAX_FOLLOWED));
-    for (const nodeId of this.#pendingPings.keys()) if (!this.#followed.has(nodeId)) this.#pendingPings.delete(nodeId);
+    this.#followedNodeIds = new Set(nodeIds.slice(0, MAX_FOLLOWED_NODES));
+    for (const nodeId of this.#pendingPings.keys())
+      if (!this.#followedNodeIds.has(nodeId)) this.#pendingPings.delete(nodeId);
     const { timers, phase } = this.#context;
-    if (phase === 'running' && this.#followed.size > 0 && !timers.isSet('loads', 0)) timers.set('loads', 0, TICK_MS);
+    if (phase === 'running' && this.#followedNodeIds.size > 0 && !timers.isSet('loads', 0))
+      timers.set('loads', 0, TICK_INTERVAL_MS);
   }
 
   /**
@@ -39,22 +41,22 @@ export class LoadFollower {
     const hasChanged = load !== member.load;
     member.load = load;
     member.loadAtMs = now;
-    if (!hasChanged && (this.#followed.size === 0 || !this.#followed.has(member.nodeId))) return;
+    if (!hasChanged && (this.#followedNodeIds.size === 0 || !this.#followedNodeIds.has(member.nodeId))) return;
     const { nodeId, serviceLoads } = member;
     this.#context.push({ kind: 'loadChanged', nodeId, load, atMs: now, ...(serviceLoads && { serviceLoads }) });
   }
 
   /** Pings the next few followed members whose load is out of date, and schedules the next tick. */
   tick(now: number): void {
-    if (this.#followed.size === 0) return;
-    this.#context.timers.set('loads', 0, TICK_MS);
-    let pings = Math.min(
+    if (this.#followedNodeIds.size === 0) return;
+    this.#context.timers.set('loads', 0, TICK_INTERVAL_MS);
+    let pingsLeft = Math.min(
       MAX_PINGS_PER_TICK,
-      Math.ceil((this.#followed.size * TICK_MS) / this.#context.settings.loadIntervalMs),
+      Math.ceil((this.#followedNodeIds.size * TICK_INTERVAL_MS) / this.#context.settings.loadIntervalMs),
     );
     // Check at most as many nodes as are followed, so that the loop ends even if none needs a ping.
-    for (let checksLeft = this.#followed.size; checksLeft > 0 && pings > 0; checksLeft--)
-      if (this.#pingIfStale(this.#next(), now)) pings -= 1;
+    for (let checksLeft = this.#followedNodeIds.size; checksLeft > 0 && pingsLeft > 0; checksLeft--)
+      if (this.#pingIfStale(this.#nextFollowedId(), now)) pingsLeft -= 1;
   }
 
   /** Completes a load ping. Returns false if the ack matches no pending load ping. */
@@ -67,7 +69,8 @@ export class LoadFollower {
   #pingIfStale(nodeId: string | undefined, now: number): boolean {
     // Check that the node is still followed, because `follow` may have been called during the
     // round.
-    const member = nodeId !== undefined && this.#followed.has(nodeId) ? this.#context.table.get(nodeId) : undefined;
+    const member =
+      nodeId !== undefined && this.#followedNodeIds.has(nodeId) ? this.#context.table.get(nodeId) : undefined;
     if (member === undefined || !isActive(member.state)) return false;
     if (member.loadAtMs !== undefined && now - member.loadAtMs < this.#context.settings.loadIntervalMs) return false;
     const sequence = this.#context.nextSequence();
@@ -77,14 +80,14 @@ export class LoadFollower {
     return true;
   }
 
-  #next(): string | undefined {
-    if (this.#remainingInRound.length === 0) this.#remainingInRound = [...this.#followed];
+  #nextFollowedId(): string | undefined {
+    if (this.#remainingInRound.length === 0) this.#remainingInRound = [...this.#followedNodeIds];
     return this.#remainingInRound.pop();
   }
 }
 
 /** The maximum number of nodes whose load is kept up to date. */
-export const MAX_FOLLOWED = 256;
+export const MAX_FOLLOWED_NODES = 256;
 /** With a tick every 100 ms, this limits load pings to 50 a second. */
 const MAX_PINGS_PER_TICK = 5;
-const TICK_MS = 100;
+const TICK_INTERVAL_MS = 100;

@@ -84,10 +84,21 @@ export function createMember(
 export function toNodeInfo(member: Member): NodeInfo {
   const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } =
     member;
-  const info = { nodeId, epoch, incarnation, state, address, gossipAddress, load, loadAtMs, lastContactMs, isLocal };
+  const nodeInfo = {
+    nodeId,
+    epoch,
+    incarnation,
+    state,
+    address,
+    gossipAddress,
+    load,
+    loadAtMs,
+    lastContactMs,
+    isLocal,
+  };
   const { serviceLoads } = member;
   return {
-    ...info,
+    ...nodeInfo,
     ...(serviceLoads && { serviceLoads }),
     ...splitServices(tags),
     hasCurrentTags: hasCurrentTags(member),
@@ -122,8 +133,8 @@ export function hasAddress(member: Member): boolean {
  */
 export class MemberTable {
   readonly #members = new Map<string, Member>();
-  readonly #active: Member[] = [];
-  readonly #down: Member[] = [];
+  readonly #activeMembers: Member[] = [];
+  readonly #downMembers: Member[] = [];
 
   get(nodeId: string): Member | undefined {
     return this.#members.get(nodeId);
@@ -139,12 +150,12 @@ export class MemberTable {
 
   /** The members that are alive or suspect. The array is not a copy, and changes with the table. */
   get active(): readonly Member[] {
-    return this.#active;
+    return this.#activeMembers;
   }
 
   /** The members that have failed or left. The array is not a copy, and changes with the table. */
   get down(): readonly Member[] {
-    return this.#down;
+    return this.#downMembers;
   }
 
   add(member: Member): void {
@@ -154,10 +165,10 @@ export class MemberTable {
 
   setState(member: Member, state: NodeState, nowMs: number): void {
     if (member.state !== state) member.stateSinceMs = nowMs;
-    const isMoving = isActive(member.state) !== isActive(state);
-    if (isMoving) this.#removeFromList(member);
+    const isChangingList = isActive(member.state) !== isActive(state);
+    if (isChangingList) this.#removeFromList(member);
     member.state = state;
-    if (isMoving) this.#addToList(member);
+    if (isChangingList) this.#addToList(member);
   }
 
   remove(member: Member): void {
@@ -167,18 +178,18 @@ export class MemberTable {
 
   /** Returns up to `count` distinct active members that `isWanted` accepts, chosen at random. */
   sampleActive(count: number, random: Random, isWanted: (member: Member) => boolean = () => true): Member[] {
-    return sample(this.#active, { count, random, isWanted });
+    return sampleMembers(this.#activeMembers, { count, random, isWanted });
   }
 
   /** Returns up to `count` distinct down members that `isWanted` accepts, chosen at random. */
   sampleDown(count: number, random: Random, isWanted: (member: Member) => boolean): Member[] {
-    return sample(this.#down, { count, random, isWanted });
+    return sampleMembers(this.#downMembers, { count, random, isWanted });
   }
 
   #addToList(member: Member): void {
-    const list = isActive(member.state) ? this.#active : this.#down;
-    member.position = list.length;
-    list.push(member);
+    const memberList = isActive(member.state) ? this.#activeMembers : this.#downMembers;
+    member.position = memberList.length;
+    memberList.push(member);
   }
 
   /**
@@ -186,11 +197,11 @@ export class MemberTable {
    * position.
    */
   #removeFromList(member: Member): void {
-    const list = isActive(member.state) ? this.#active : this.#down;
-    const last = list.pop() as Member;
-    if (last === member) return;
-    list[member.position] = last;
-    last.position = member.position;
+    const memberList = isActive(member.state) ? this.#activeMembers : this.#downMembers;
+    const lastMember = memberList.pop() as Member;
+    if (lastMember === member) return;
+    memberList[member.position] = lastMember;
+    lastMember.position = member.position;
   }
 }
 
@@ -204,14 +215,14 @@ interface SampleOptions {
  * Picks random members from a list. A small list is filtered and shuffled. For a large list, a
  * limited number of random positions is tried, so that the cost does not grow with the list.
  */
-function sample(list: readonly Member[], { count, random, isWanted }: SampleOptions): Member[] {
+function sampleMembers(list: readonly Member[], { count, random, isWanted }: SampleOptions): Member[] {
   if (list.length <= SMALL_LIST_LENGTH) return shuffled(list.filter(isWanted), random).slice(0, count);
-  const picked: Member[] = [];
-  for (let tries = 0; tries < count * TRIES_PER_PICK && picked.length < count; tries++) {
+  const pickedMembers: Member[] = [];
+  for (let tries = 0; tries < count * TRIES_PER_PICK && pickedMembers.length < count; tries++) {
     const member = list[randomInteger(random, list.length)] as Member;
-    if (isWanted(member) && !picked.includes(member)) picked.push(member);
+    if (isWanted(member) && !pickedMembers.includes(member)) pickedMembers.push(member);
   }
-  return picked;
+  return pickedMembers;
 }
 
 const SMALL_LIST_LENGTH = 16;
@@ -219,12 +230,12 @@ const TRIES_PER_PICK = 8;
 
 /** Returns a shuffled copy of the list (Fisher-Yates shuffle). */
 export function shuffled<T>(list: readonly T[], random: Random): T[] {
-  const copy = [...list];
-  for (let i = copy.length - 1; i > 0; i--) {
-    const other = randomInteger(random, i + 1);
-    const item = copy[i] as T;
-    copy[i] = copy[other] as T;
-    copy[other] = item;
+  const shuffledItems = [...list];
+  for (let i = shuffledItems.length - 1; i > 0; i--) {
+    const swapIndex = randomInteger(random, i + 1);
+    const swappedItem = shuffledItems[i] as T;
+    shuffledItems[i] = shuffledItems[swapIndex] as T;
+    shuffledItems[swapIndex] = swappedItem;
   }
-  return copy;
+  return shuffledItems;
 }

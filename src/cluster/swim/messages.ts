@@ -153,10 +153,10 @@ export function writeHeader(writer: ByteWriter, header: DatagramHeader): void {
 /** Writes one part of a datagram: its type, its length and its body. */
 export function writePart(writer: ByteWriter, part: Part): void {
   writer.writeUint8(PART_KINDS.indexOf(part.kind));
-  const lengthAt = writer.position;
+  const lengthOffset = writer.position;
   writer.writeUint16(0);
   writeBody(writer, part);
-  writeLength(writer, lengthAt);
+  writeLength(writer, lengthOffset);
 }
 
 /**
@@ -177,38 +177,38 @@ export function readDatagram(bytes: Uint8Array): Datagram | DropReason {
 
 function readParts(reader: ByteReader, header: DatagramHeader): Datagram {
   const parts: Part[] = [];
-  const dropped: DropReason[] = [];
+  const dropReasons: DropReason[] = [];
   let hasPing = false;
   let hasYouAre = false;
-  for (let count = 0; reader.remaining > 0; count++) {
-    const part = count === MAX_PARTS ? 'tooManyParts' : readPart(reader);
+  for (let partCount = 0; reader.remaining > 0; partCount++) {
+    const part = partCount === MAX_PARTS ? 'tooManyParts' : readPart(reader);
     if (part === 'tooManyParts' || part === 'truncated') {
-      dropped.push(part === 'truncated' ? 'malformedPart' : part);
+      dropReasons.push(part === 'truncated' ? 'malformedPart' : part);
       break;
     }
     if (typeof part === 'string') {
-      dropped.push(part);
+      dropReasons.push(part);
       continue;
     }
     const isPing = part.kind === 'ping' || part.kind === 'pingRequest';
     const isYouAre = part.kind === 'youAre';
-    if (isPing && hasPing) dropped.push('secondPing');
-    else if (isYouAre && hasYouAre) dropped.push('secondYouAre');
+    if (isPing && hasPing) dropReasons.push('secondPing');
+    else if (isYouAre && hasYouAre) dropReasons.push('secondYouAre');
     else parts.push(part);
     hasPing ||= isPing;
     hasYouAre ||= isYouAre;
   }
-  return { header, parts, dropped };
+  return { header, parts, dropped: dropReasons };
 }
 
 function readPart(reader: ByteReader): Part | DropReason | 'truncated' {
   if (reader.remaining < 3) return 'truncated';
   const kind = PART_KINDS[reader.readUint8()];
-  const length = reader.readUint16();
-  if (length > reader.remaining) return 'truncated';
+  const partBytes = reader.readUint16();
+  if (partBytes > reader.remaining) return 'truncated';
   const outerEnd = reader.end;
-  const end = reader.position + length;
-  reader.end = end;
+  const partEnd = reader.position + partBytes;
+  reader.end = partEnd;
   try {
     return kind === undefined ? 'unknownPart' : readBody(reader, kind);
   } catch (error) {
@@ -216,7 +216,7 @@ function readPart(reader: ByteReader): Part | DropReason | 'truncated' {
     throw error;
   } finally {
     reader.end = outerEnd;
-    reader.position = end;
+    reader.position = partEnd;
   }
 }
 

@@ -58,7 +58,7 @@ export class NameGuard {
       // cause during the check. The response may then have come from the local node itself, if the
       // claimed address leads to it.
       if (!hasResponded || self.epoch >= epoch) return onDuplicateGone();
-      this.#report({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
+      this.#reportConflict({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();
     };
     this.#startCheck({ nodeId: self.nodeId, epoch, address, gossipAddress, decide: [decide] });
@@ -79,7 +79,7 @@ export class NameGuard {
    * id, and notifies the member too.
    */
   reportRefusedJoin({ nodeId, address, gossipAddress }: Member, duplicateAddress: string): void {
-    this.#report({ nodeId, ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
+    this.#reportConflict({ nodeId, ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
     this.#gossip.send(gossipAddress, { kind: 'rival', nodeId, address: duplicateAddress });
   }
 
@@ -91,7 +91,7 @@ export class NameGuard {
     const { address } = this.#context.self;
     if (duplicateAddress === address || now - this.#duplicateReportedAtMs < MIN_REPORT_INTERVAL_MS) return;
     this.#duplicateReportedAtMs = now;
-    this.#report({ ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
+    this.#reportConflict({ ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
   }
 
   /**
@@ -141,7 +141,7 @@ export class NameGuard {
    * Emits `nameConflict` both as an event for subscribers and as an effect for the engine's caller.
    * `nodeId` defaults to the local node's id.
    */
-  #report(conflict: {
+  #reportConflict(conflict: {
     readonly nodeId?: string;
     readonly ownerAddress: string;
     readonly rivalAddress: string;

@@ -95,8 +95,8 @@ export function supersedes(
   claim: Version & { readonly state: NodeState },
   held: Version & { readonly state: NodeState },
 ): boolean {
-  const order = compareVersions(claim, held);
-  return order === 0 ? STATE_RANK[claim.state] > STATE_RANK[held.state] : order > 0;
+  const versionOrder = compareVersions(claim, held);
+  return versionOrder === 0 ? STATE_RANK[claim.state] > STATE_RANK[held.state] : versionOrder > 0;
 }
 
 /**
@@ -117,7 +117,7 @@ export const STATE_RANK: Readonly<Record<NodeState, number>> = { alive: 0, suspe
  * Returns the state that a number on the wire stands for, or undefined if the number is unknown.
  */
 export function stateFromRank(rank: number): NodeState | undefined {
-  return STATES[rank];
+  return NODE_STATES[rank];
 }
 
-const STATES: readonly NodeState[] = ['alive', 'suspect', 'failed', 'left'];
+const NODE_STATES: readonly NodeState[] = ['alive', 'suspect', 'failed', 'left'];

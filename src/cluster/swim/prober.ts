@@ -64,13 +64,13 @@ export class Prober {
     this.#probes.set(sequence, probe);
     counters.probesSent += 1;
     this.#ping(member, sequence);
-    const directMs = this.directTimeoutMs;
-    if (isFull) this.#goIndirect(sequence, probe);
-    else timers.set('probeDirect', sequence, directMs);
+    const directTimeoutMs = this.directTimeoutMs;
+    if (isFull) this.#startIndirectProbe(sequence, probe);
+    else timers.set('probeDirect', sequence, directTimeoutMs);
     timers.set(
       'probeVerdict',
       sequence,
-      isFull ? this.#indirectTimeoutMs(0) : directMs + this.#indirectTimeoutMs(directMs),
+      isFull ? this.#indirectTimeoutMs(0) : directTimeoutMs + this.#indirectTimeoutMs(directTimeoutMs),
     );
   }
 
@@ -90,7 +90,7 @@ export class Prober {
     const probe = this.#probes.get(sequence);
     if (probe?.stage !== 'direct') return;
     if (this.#context.table.get(probe.nodeId)?.state === 'alive') this.#context.loss.record(false);
-    this.#goIndirect(sequence, probe);
+    this.#startIndirectProbe(sequence, probe);
   }
 
   /**
@@ -105,7 +105,7 @@ export class Prober {
       if (probe.stage === 'direct') this.#context.loss.record(true);
     } else if (!probe.relays.includes(sender.nodeId)) return false;
     else this.#context.counters.probesSavedIndirectly += 1;
-    this.#succeed(sequence);
+    this.#markProbeSucceeded(sequence);
     return true;
   }
 
@@ -127,7 +127,7 @@ export class Prober {
     const member = this.#context.table.get(probe.nodeId);
     if (result.nodeId === probe.nodeId && result.epoch === probe.epoch) {
       this.#context.counters.probesSavedIndirectly += 1;
-      return this.#succeed(sequence);
+      return this.#markProbeSucceeded(sequence);
     }
     probe.isReplaced = true;
     if (member !== undefined && result.nodeId === probe.nodeId && result.epoch > member.epoch)
@@ -141,7 +141,7 @@ export class Prober {
   handleVerdict(sequence: number, now: number): void {
     const probe = this.#probes.get(sequence);
     if (probe === undefined) return;
-    this.#end(sequence);
+    this.#endProbe(sequence);
     const { counters, health, settings, table } = this.#context;
     counters.probesFailed += 1;
     health.add(this.#healthPenalty(probe));
@@ -157,7 +157,7 @@ export class Prober {
    * ack says nothing about the probed member.
    */
   voidAll(): void {
-    for (const sequence of [...this.#probes.keys()]) this.#end(sequence);
+    for (const sequence of [...this.#probes.keys()]) this.#endProbe(sequence);
   }
 
   /**
@@ -171,9 +171,9 @@ export class Prober {
   #healthPenalty(probe: Probe): number {
     const { lastHeardMs, table, without } = this.#context;
     if (probe.relays.length === 0 || without.has('nack')) return 1;
-    const silent = probe.relays.filter((nodeId) => !probe.nacks.has(nodeId));
-    if (lastHeardMs < probe.sentMs) return silent.length;
-    return silent.filter((nodeId) => (table.get(nodeId)?.lastContactMs ?? -1) >= probe.sentMs).length;
+    const silentRelayIds = probe.relays.filter((nodeId) => !probe.nacks.has(nodeId));
+    if (lastHeardMs < probe.sentMs) return silentRelayIds.length;
+    return silentRelayIds.filter((nodeId) => (table.get(nodeId)?.lastContactMs ?? -1) >= probe.sentMs).length;
   }
 
   #ping(member: Member, sequence: number): void {
@@ -190,7 +190,7 @@ export class Prober {
     });
   }
 
-  #goIndirect(sequence: number, probe: Probe): void {
+  #startIndirectProbe(sequence: number, probe: Probe): void {
     const { table, settings, random } = this.#context;
     probe.stage = 'indirect';
     const target = table.get(probe.nodeId);
@@ -231,12 +231,12 @@ export class Prober {
     return Math.min(health.scale(settings.probeTimeoutMs), health.scale(settings.probeIntervalMs) - directMs);
   }
 
-  #succeed(sequence: number): void {
-    this.#end(sequence);
+  #markProbeSucceeded(sequence: number): void {
+    this.#endProbe(sequence);
     this.#context.health.add(-1);
   }
 
-  #end(sequence: number): void {
+  #endProbe(sequence: number): void {
     this.#probes.delete(sequence);
     this.#context.timers.cancel('probeDirect', sequence);
     this.#context.timers.cancel('probeVerdict', sequence);
@@ -284,24 +284,24 @@ export class Relay {
     if (this.#relayedPings.size >= MAX_RELAYED_PINGS) return this.#context.drop('overloaded', requester.gossipAddress);
     const sequence = this.#context.nextSequence();
     const timeoutMs = Math.min(part.timeoutMs, MAX_TIMEOUT_MS);
-    const relayed = {
+    const relayedPing = {
       requesterId: requester.nodeId,
       requesterSequence: part.sequence,
       targetId: part.targetId,
       timeoutMs,
       isNackSent: false,
     };
-    this.#relayedPings.set(sequence, relayed);
+    this.#relayedPings.set(sequence, relayedPing);
     this.#context.timers.set('relay', sequence, timeoutMs * NACK_AFTER_FRACTION);
     this.#gossip.ping(target, sequence);
   }
 
   /** Forwards a target's ack to the requester. Returns false if the ack matches no relayed ping. */
   handleAck(sender: Member, sequence: number): boolean {
-    const relayed = this.#relayedPings.get(sequence);
-    if (relayed === undefined || relayed.targetId !== sender.nodeId) return false;
-    this.#end(sequence);
-    this.#respond(relayed, 'ack');
+    const relayedPing = this.#relayedPings.get(sequence);
+    if (relayedPing === undefined || relayedPing.targetId !== sender.nodeId) return false;
+    this.#endRelayedPing(sequence);
+    this.#respond(relayedPing, 'ack');
     return true;
   }
 
@@ -310,12 +310,12 @@ export class Relay {
    * nack, and the second one discards the ping.
    */
   handleTimer(sequence: number): void {
-    const relayed = this.#relayedPings.get(sequence);
-    if (relayed === undefined) return;
-    if (relayed.isNackSent) return this.#end(sequence);
-    relayed.isNackSent = true;
-    if (!this.#context.without.has('nack')) this.#respond(relayed, 'nack');
-    this.#context.timers.set('relay', sequence, relayed.timeoutMs);
+    const relayedPing = this.#relayedPings.get(sequence);
+    if (relayedPing === undefined) return;
+    if (relayedPing.isNackSent) return this.#endRelayedPing(sequence);
+    relayedPing.isNackSent = true;
+    if (!this.#context.without.has('nack')) this.#respond(relayedPing, 'nack');
+    this.#context.timers.set('relay', sequence, relayedPing.timeoutMs);
   }
 
   #respond(relayed: RelayedPing, kind: 'ack' | 'nack'): void {
@@ -324,7 +324,7 @@ export class Relay {
       this.#gossip.send(requester.gossipAddress, { kind, sequence: relayed.requesterSequence });
   }
 
-  #end(sequence: number): void {
+  #endRelayedPing(sequence: number): void {
     this.#relayedPings.delete(sequence);
     this.#context.timers.cancel('relay', sequence);
   }
@@ -349,15 +349,15 @@ const MAX_RELAYED_PINGS = 256;
  * because a late direct ack still counts until the probe's final deadline.
  */
 export class RoundTripWindow {
-  readonly #samples = new Float64Array(WINDOW_SIZE);
-  #count = 0;
+  readonly #roundTripSamples = new Float64Array(SAMPLE_WINDOW_SIZE);
+  #sampleCount = 0;
   #percentileMs = 0;
 
   add(roundTripMs: number): void {
-    this.#samples[this.#count % WINDOW_SIZE] = roundTripMs;
-    this.#count += 1;
+    this.#roundTripSamples[this.#sampleCount % SAMPLE_WINDOW_SIZE] = roundTripMs;
+    this.#sampleCount += 1;
     this.#percentileMs = Math.max(roundTripMs, this.#percentileMs);
-    if (this.#count % RECOMPUTE_EVERY === 0) this.#percentileMs = this.#percentile();
+    if (this.#sampleCount % SAMPLES_PER_RECOMPUTE === 0) this.#percentileMs = this.#computePercentile();
   }
 
   /**
@@ -365,20 +365,20 @@ export class RoundTripWindow {
    * samples.
    */
   timeoutMs(minMs: number, maxMs: number): number {
-    if (this.#count < MIN_SAMPLES) return maxMs;
-    return Math.min(maxMs, Math.max(minMs, TIMEOUT_FACTOR * this.#percentileMs));
+    if (this.#sampleCount < MIN_SAMPLES) return maxMs;
+    return Math.min(maxMs, Math.max(minMs, ROUND_TRIPS_PER_TIMEOUT * this.#percentileMs));
   }
 
-  #percentile(): number {
-    const filled = this.#samples.slice(0, Math.min(this.#count, WINDOW_SIZE)).sort();
-    return filled[Math.ceil(filled.length * 0.99) - 1] ?? 0;
+  #computePercentile(): number {
+    const sortedSamples = this.#roundTripSamples.slice(0, Math.min(this.#sampleCount, SAMPLE_WINDOW_SIZE)).sort();
+    return sortedSamples[Math.ceil(sortedSamples.length * 0.99) - 1] ?? 0;
   }
 }
 
-const WINDOW_SIZE = 128;
-const RECOMPUTE_EVERY = 16;
+const SAMPLE_WINDOW_SIZE = 128;
+const SAMPLES_PER_RECOMPUTE = 16;
 const MIN_SAMPLES = 8;
-const TIMEOUT_FACTOR = 4;
+const ROUND_TRIPS_PER_TIMEOUT = 4;
 
 /**
  * Determines the order of probes by a shuffled round robin. Every member is probed once in each
@@ -388,8 +388,8 @@ const TIMEOUT_FACTOR = 4;
 export class ProbeList {
   readonly #table: MemberTable;
   readonly #random: Random;
-  #round: string[] = [];
-  readonly #inRound = new Set<string>();
+  #roundNodeIds: string[] = [];
+  readonly #idsInRound = new Set<string>();
   #nextIndex = 0;
   #lastProbedId: string | undefined;
 
@@ -403,17 +403,17 @@ export class ProbeList {
    * that is already listed in the current round keeps its position.
    */
   add(nodeId: string): void {
-    if (this.#inRound.has(nodeId)) return;
-    this.#inRound.add(nodeId);
-    const position = this.#nextIndex + randomInteger(this.#random, this.#round.length - this.#nextIndex + 1);
+    if (this.#idsInRound.has(nodeId)) return;
+    this.#idsInRound.add(nodeId);
+    const insertIndex = this.#nextIndex + randomInteger(this.#random, this.#roundNodeIds.length - this.#nextIndex + 1);
     // The member that had this position moves to the end, which is fine because the order is
     // random.
-    const displaced = this.#round[position];
-    this.#round[position] = nodeId;
-    if (displaced !== undefined) this.#round.push(displaced);
+    const displacedId = this.#roundNodeIds[insertIndex];
+    this.#roundNodeIds[insertIndex] = nodeId;
+    if (displacedId !== undefined) this.#roundNodeIds.push(displacedId);
     // Forged nodes can be added and forgotten much faster than a round ends. Start a new round if
     // their stale entries have made the list too long.
-    if (this.#round.length > 2 * this.#table.size + MAX_STALE_ENTRIES) this.#beginRound();
+    if (this.#roundNodeIds.length > 2 * this.#table.size + MAX_STALE_ENTRIES) this.#beginRound();
   }
 
   /** Returns the next active member to probe, or undefined if there is none. */
@@ -426,8 +426,8 @@ export class ProbeList {
   }
 
   #nextInRound(): Member | undefined {
-    while (this.#nextIndex < this.#round.length) {
-      const member = this.#table.get(this.#round[this.#nextIndex++] as string);
+    while (this.#nextIndex < this.#roundNodeIds.length) {
+      const member = this.#table.get(this.#roundNodeIds[this.#nextIndex++] as string);
       if (member === undefined || !isActive(member.state)) continue;
       this.#lastProbedId = member.nodeId;
       return member;
@@ -436,15 +436,15 @@ export class ProbeList {
   }
 
   #beginRound(): void {
-    this.#round = shuffled(this.#table.active, this.#random).map((member) => member.nodeId);
+    this.#roundNodeIds = shuffled(this.#table.active, this.#random).map((member) => member.nodeId);
     this.#nextIndex = 0;
-    this.#inRound.clear();
-    for (const nodeId of this.#round) this.#inRound.add(nodeId);
-    const first = this.#round[0];
-    if (first !== undefined && first === this.#lastProbedId && this.#round.length > 1) {
-      const other = 1 + randomInteger(this.#random, this.#round.length - 1);
-      this.#round[0] = this.#round[other] as string;
-      this.#round[other] = first;
+    this.#idsInRound.clear();
+    for (const nodeId of this.#roundNodeIds) this.#idsInRound.add(nodeId);
+    const firstNodeId = this.#roundNodeIds[0];
+    if (firstNodeId !== undefined && firstNodeId === this.#lastProbedId && this.#roundNodeIds.length > 1) {
+      const swapIndex = 1 + randomInteger(this.#random, this.#roundNodeIds.length - 1);
+      this.#roundNodeIds[0] = this.#roundNodeIds[swapIndex] as string;
+      this.#roundNodeIds[swapIndex] = firstNodeId;
     }
   }
 }

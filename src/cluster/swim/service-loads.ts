@@ -29,8 +29,10 @@ export function writeServiceLoads(writer: ByteWriter, loads: ServiceLoads | unde
 export function readServiceLoads(reader: ByteReader): { readonly serviceLoads?: ServiceLoads } {
   if (reader.remaining === 0) return {};
   try {
-    const length = Math.min(reader.readUint8(), MAX_SERVICE_LOADS);
-    return { serviceLoads: Array.from({ length }, () => ({ hash: reader.readUint32(), load: reader.readVarint() })) };
+    const loadCount = Math.min(reader.readUint8(), MAX_SERVICE_LOADS);
+    return {
+      serviceLoads: Array.from({ length: loadCount }, () => ({ hash: reader.readUint32(), load: reader.readVarint() })),
+    };
   } catch {
     // The loads are malformed. Ignore them, so that the ping or ack itself is still handled.
     return {};

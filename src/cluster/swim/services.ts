@@ -13,8 +13,10 @@ import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from './tags.ts';
 export function withServices(tags: Tags, services: readonly string[] | undefined): Tags {
   if (services === undefined) return tags;
   const { [SERVICES_TAG]: _, ...ownTags } = tags;
-  const all = { ...ownTags, [SERVICES_TAG]: JSON.stringify(services.toSorted()) };
-  return Object.keys(all).length <= MAX_TAGS && tagBytes(all) <= MAX_TAG_BYTES ? all : ownTags;
+  const tagsWithServices = { ...ownTags, [SERVICES_TAG]: JSON.stringify(services.toSorted()) };
+  return Object.keys(tagsWithServices).length <= MAX_TAGS && tagBytes(tagsWithServices) <= MAX_TAG_BYTES
+    ? tagsWithServices
+    : ownTags;
 }
 
 /**
@@ -24,14 +26,14 @@ export function withServices(tags: Tags, services: readonly string[] | undefined
  */
 export function splitServices(tags: Tags): Pick<NodeInfo, 'tags' | 'services'> {
   if (tags[SERVICES_TAG] === undefined) return { tags };
-  let parts = SPLIT_CACHE.get(tags);
-  if (parts === undefined) {
+  let tagsAndServices = SPLIT_TAGS_CACHE.get(tags);
+  if (tagsAndServices === undefined) {
     const { [SERVICES_TAG]: text = '', ...ownTags } = tags;
-    const services = parseNames(text);
-    parts = services === undefined ? { tags: ownTags } : { tags: ownTags, services };
-    SPLIT_CACHE.set(tags, parts);
+    const services = parseServiceNames(text);
+    tagsAndServices = services === undefined ? { tags: ownTags } : { tags: ownTags, services };
+    SPLIT_TAGS_CACHE.set(tags, tagsAndServices);
   }
-  return parts;
+  return tagsAndServices;
 }
 
 /** Whether two nodes announce the same services, or both announce none. */
@@ -39,7 +41,7 @@ export function hasSameServices(a: Pick<NodeInfo, 'services'>, b: Pick<NodeInfo,
   return a.services === b.services || JSON.stringify(a.services) === JSON.stringify(b.services);
 }
 
-function parseNames(text: string): readonly string[] | undefined {
+function parseServiceNames(text: string): readonly string[] | undefined {
   try {
     const names: unknown = JSON.parse(text);
     return Array.isArray(names) && names.every((name) => typeof name === 'string') ? names : undefined;
@@ -51,4 +53,4 @@ function parseNames(text: string): readonly string[] | undefined {
 }
 
 const SERVICES_TAG = 'rpcnet.services';
-const SPLIT_CACHE = new WeakMap<Tags, Pick<NodeInfo, 'tags' | 'services'>>();
+const SPLIT_TAGS_CACHE = new WeakMap<Tags, Pick<NodeInfo, 'tags' | 'services'>>();

@@ -170,16 +170,16 @@ export interface SwimSettingsOptions extends Partial<SwimSettings> {
  * another setting.
  */
 export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSettings {
-  expectNames('tuning', options, { profile: true, ...SETTINGS });
+  expectNames('tuning', options, { profile: true, ...SETTING_DEFINITIONS });
   const { profile = 'lan', ...given } = options;
   if (!PROFILES.includes(profile)) throw invalidArgument('profile', '"lan", "wan" or "local"', profile);
-  const values = Object.entries(SETTINGS).map(([name, setting]) => {
+  const settingEntries = Object.entries(SETTING_DEFINITIONS).map(([name, setting]) => {
     const value = given[name as keyof SwimSettings] ?? setting[profile] ?? setting.lan;
     expectInRange(name, value, setting);
     return [name, value];
   });
-  const settings = fitDefaults(Object.fromEntries(values), given);
-  for (const rule of RULES) {
+  const settings = fitDefaults(Object.fromEntries(settingEntries), given);
+  for (const rule of SETTING_RULES) {
     if (!rule.isSatisfied(settings)) throw invalidArgument(rule.name, rule.expected(settings), settings[rule.name]);
   }
   if (settings.suspicionTimeoutMs > 0 && given.suspicionMult !== undefined) {
@@ -205,7 +205,7 @@ const PROFILES: readonly string[] = ['lan', 'wan', 'local'] satisfies Profile[];
  * The valid range of a setting, and its default for each profile. A profile without a value uses
  * the default of `lan`. A boolean setting has no range.
  */
-interface Setting {
+interface SettingDefinition {
   readonly min?: number;
   readonly max?: number;
   readonly lan: number | boolean;
@@ -213,10 +213,10 @@ interface Setting {
   readonly local?: number;
 }
 
-const SECOND = 1000;
-const MINUTE = 60 * SECOND;
-const HOUR = 60 * MINUTE;
-const DAY = 24 * HOUR;
+const SECOND_MS = 1000;
+const MINUTE_MS = 60 * SECOND_MS;
+const HOUR_MS = 60 * MINUTE_MS;
+const DAY_MS = 24 * HOUR_MS;
 /**
  * The longest delay that a Node.js timer supports. A timer with a longer delay fires immediately.
  */
@@ -226,35 +226,35 @@ const LONGEST_TIMER_MS = 2 ** 31 - 1;
  * The range and defaults of each setting. The upper limits ensure that a delay still fits into a
  * timer after it has been scaled by the health score or by the cluster's size.
  */
-const SETTINGS: Readonly<Record<keyof SwimSettings, Setting>> = {
-  probeIntervalMs: { min: 10, max: HOUR, lan: SECOND, wan: 5 * SECOND },
-  probeTimeoutMs: { min: 5, max: HOUR, lan: 500, wan: 3 * SECOND, local: 200 },
-  probeTimeoutMinMs: { min: 1, max: HOUR, lan: 100, wan: 500, local: 50 },
+const SETTING_DEFINITIONS: Readonly<Record<keyof SwimSettings, SettingDefinition>> = {
+  probeIntervalMs: { min: 10, max: HOUR_MS, lan: SECOND_MS, wan: 5 * SECOND_MS },
+  probeTimeoutMs: { min: 5, max: HOUR_MS, lan: 500, wan: 3 * SECOND_MS, local: 200 },
+  probeTimeoutMinMs: { min: 1, max: HOUR_MS, lan: 100, wan: 500, local: 50 },
   indirectProbes: { min: 0, max: 100, lan: 3, local: 1 },
   reliablePing: { lan: true },
-  gossipIntervalMs: { min: 1, max: HOUR, lan: 200, wan: 500, local: 100 },
+  gossipIntervalMs: { min: 1, max: HOUR_MS, lan: 200, wan: 500, local: 100 },
   gossipFanout: { min: 1, max: 100, lan: 3, wan: 4 },
-  gossipToFailedMs: { min: 0, lan: 30 * SECOND, wan: MINUTE, local: 15 * SECOND },
+  gossipToFailedMs: { min: 0, lan: 30 * SECOND_MS, wan: MINUTE_MS, local: 15 * SECOND_MS },
   retransmitMult: { min: 1, max: 100, lan: 4, local: 2 },
   suspicionMult: { min: 1, max: 1000, lan: 4, wan: 6, local: 3 },
-  suspicionTimeoutMs: { min: 0, max: DAY, lan: 0 },
+  suspicionTimeoutMs: { min: 0, max: DAY_MS, lan: 0 },
   suspicionMaxMult: { min: 1, max: 100, lan: 6 },
   localHealthMax: { min: 1, max: 100, lan: 8 },
-  syncIntervalMs: { min: 0, max: DAY, lan: 30 * SECOND, wan: MINUTE, local: 15 * SECOND },
-  reconnectIntervalMs: { min: 0, max: DAY, lan: 30 * SECOND, wan: MINUTE, local: 5 * SECOND },
-  failedRetentionMs: { min: 1000, lan: DAY, local: 10 * MINUTE },
-  leftRetentionMs: { min: 1000, lan: DAY, local: 5 * MINUTE },
+  syncIntervalMs: { min: 0, max: DAY_MS, lan: 30 * SECOND_MS, wan: MINUTE_MS, local: 15 * SECOND_MS },
+  reconnectIntervalMs: { min: 0, max: DAY_MS, lan: 30 * SECOND_MS, wan: MINUTE_MS, local: 5 * SECOND_MS },
+  failedRetentionMs: { min: 1000, lan: DAY_MS, local: 10 * MINUTE_MS },
+  leftRetentionMs: { min: 1000, lan: DAY_MS, local: 5 * MINUTE_MS },
   maxMembers: { min: 1, max: 100_000, lan: 10_000 },
   maxTombstones: { min: 0, max: 1_000_000, lan: 1000 },
-  seedRejoinIntervalMs: { min: 0, max: DAY, lan: MINUTE, wan: 2 * MINUTE, local: 5 * SECOND },
-  aloneRejoinMs: { min: 100, max: DAY, lan: 5 * SECOND },
-  leaveLingerMs: { min: 0, max: HOUR, lan: SECOND, wan: 3 * SECOND, local: 200 },
-  heartbeatIntervalMs: { min: 10, max: HOUR, lan: SECOND, wan: 5 * SECOND },
-  loadIntervalMs: { min: 100, max: HOUR, lan: SECOND, wan: 2 * SECOND },
+  seedRejoinIntervalMs: { min: 0, max: DAY_MS, lan: MINUTE_MS, wan: 2 * MINUTE_MS, local: 5 * SECOND_MS },
+  aloneRejoinMs: { min: 100, max: DAY_MS, lan: 5 * SECOND_MS },
+  leaveLingerMs: { min: 0, max: HOUR_MS, lan: SECOND_MS, wan: 3 * SECOND_MS, local: 200 },
+  heartbeatIntervalMs: { min: 10, max: HOUR_MS, lan: SECOND_MS, wan: 5 * SECOND_MS },
+  loadIntervalMs: { min: 100, max: HOUR_MS, lan: SECOND_MS, wan: 2 * SECOND_MS },
   maxDatagramBytes: { min: 1166, max: MAX_DATAGRAM_BYTES, lan: 1166 },
 };
 
-function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAFE_INTEGER }: Setting): void {
+function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAFE_INTEGER }: SettingDefinition): void {
   if (min === undefined) {
     if (typeof value !== 'boolean') throw invalidArgument(name, 'true or false', value);
     return;
@@ -265,44 +265,46 @@ function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAF
 }
 
 /**
- * Adjusts the defaults that would violate one of the {@link RULES}, so that a user can set the
- * interval of probes, gossip or heartbeats without setting anything else. Values that the user has
- * given, and defaults that already fit, stay unchanged. Each step depends on the steps before it.
+ * Adjusts the defaults that would violate one of the {@link SETTING_RULES}, so that a user can set
+ * the interval of probes, gossip or heartbeats without setting anything else. Values that the user
+ * has given, and defaults that already fit, stay unchanged. Each step depends on the steps before
+ * it.
  */
 function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): SwimSettings {
   if ((given.probeIntervalMs ?? given.gossipIntervalMs ?? given.heartbeatIntervalMs) === undefined) return settings;
-  const s = { ...settings };
-  const raise = (name: NumericSetting, least: number): void => {
-    s[name] = given[name] ?? Math.max(s[name], least);
+  const fittedSettings = { ...settings };
+  const raiseDefault = (name: NumericSetting, least: number): void => {
+    fittedSettings[name] = given[name] ?? Math.max(fittedSettings[name], least);
   };
-  const lower = (name: NumericSetting, most: number): void => {
-    s[name] = given[name] ?? Math.min(s[name], most);
+  const lowerDefault = (name: NumericSetting, most: number): void => {
+    fittedSettings[name] = given[name] ?? Math.min(fittedSettings[name], most);
   };
-  raise('probeIntervalMs', s.gossipIntervalMs);
-  lower('gossipIntervalMs', s.probeIntervalMs);
-  if (s.probeTimeoutMs + s.probeTimeoutMinMs > s.probeIntervalMs)
-    lower('probeTimeoutMs', Math.floor(s.probeIntervalMs / 2));
-  lower('probeTimeoutMs', s.heartbeatIntervalMs);
-  lower('probeTimeoutMinMs', s.probeTimeoutMs);
-  if (baseSuspicionMs(s) < minSuspicionMs(s)) raise('suspicionMult', Math.ceil(minSuspicionMs(s) / s.probeIntervalMs));
-  raise('syncIntervalMs', s.gossipIntervalMs);
-  raise('leaveLingerMs', s.gossipIntervalMs);
-  raise('failedRetentionMs', minRetentionMs(s));
-  raise('leftRetentionMs', minRetentionMs(s));
-  return s;
+  raiseDefault('probeIntervalMs', fittedSettings.gossipIntervalMs);
+  lowerDefault('gossipIntervalMs', fittedSettings.probeIntervalMs);
+  if (fittedSettings.probeTimeoutMs + fittedSettings.probeTimeoutMinMs > fittedSettings.probeIntervalMs)
+    lowerDefault('probeTimeoutMs', Math.floor(fittedSettings.probeIntervalMs / 2));
+  lowerDefault('probeTimeoutMs', fittedSettings.heartbeatIntervalMs);
+  lowerDefault('probeTimeoutMinMs', fittedSettings.probeTimeoutMs);
+  if (baseSuspicionMs(fittedSettings) < minSuspicionMs(fittedSettings))
+    raiseDefault('suspicionMult', Math.ceil(minSuspicionMs(fittedSettings) / fittedSettings.probeIntervalMs));
+  raiseDefault('syncIntervalMs', fittedSettings.gossipIntervalMs);
+  raiseDefault('leaveLingerMs', fittedSettings.gossipIntervalMs);
+  raiseDefault('failedRetentionMs', minRetentionMs(fittedSettings));
+  raiseDefault('leftRetentionMs', minRetentionMs(fittedSettings));
+  return fittedSettings;
 }
 
 type NumericSetting = Exclude<keyof SwimSettings, 'reliablePing'>;
 
 /** A constraint that one setting must satisfy in relation to the other settings. */
-interface Rule {
+interface SettingRule {
   readonly name: keyof SwimSettings;
   readonly isSatisfied: (settings: SwimSettings) => boolean;
   /** Returns the text for the error message: the allowed values, the reason, and the remedy. */
   readonly expected: (settings: SwimSettings) => string;
 }
 
-const RULES: readonly Rule[] = [
+const SETTING_RULES: readonly SettingRule[] = [
   {
     name: 'probeTimeoutMinMs',
     isSatisfied: (s) => s.probeTimeoutMinMs <= s.probeTimeoutMs,
@@ -324,14 +326,14 @@ const RULES: readonly Rule[] = [
     name: 'suspicionTimeoutMs',
     isSatisfied: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= minSuspicionMs(s),
     expected: (s) =>
-      `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it`,
+      `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION_REASON}), so that a suspect has time to refute: raise it`,
   },
   {
     name: 'suspicionMult',
     isSatisfied: (s) => baseSuspicionMs(s) >= minSuspicionMs(s),
     expected: (s) => {
-      const least = Math.ceil((minSuspicionMs(s) / s.probeIntervalMs) * 100) / 100;
-      return `at least ${least} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it or lower gossipIntervalMs`;
+      const minMultiplier = Math.ceil((minSuspicionMs(s) / s.probeIntervalMs) * 100) / 100;
+      return `at least ${minMultiplier} (${MIN_SUSPICION_REASON}), so that a suspect has time to refute: raise it or lower gossipIntervalMs`;
     },
   },
   {
@@ -380,7 +382,7 @@ const RULES: readonly Rule[] = [
   },
 ];
 
-function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
+function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): SettingRule {
   return {
     name,
     isSatisfied: (s) => s[name] >= minRetentionMs(s),
@@ -389,7 +391,7 @@ function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
   };
 }
 
-const MIN_SUSPICION = 'one probe, then gossip there and back';
+const MIN_SUSPICION_REASON = 'one probe, then gossip there and back';
 
 /**
  * Returns the time that a suspect needs to refute a suspicion in a cluster of ten nodes: one probe
@@ -397,8 +399,8 @@ const MIN_SUSPICION = 'one probe, then gossip there and back';
  * suspicions and the rounds of gossip both grow with the logarithm of the size.
  */
 function minSuspicionMs(settings: SwimSettings): number {
-  const rounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));
-  return settings.probeIntervalMs + 2 * rounds * settings.gossipIntervalMs;
+  const gossipRounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));
+  return settings.probeIntervalMs + 2 * gossipRounds * settings.gossipIntervalMs;
 }
 
 /** Returns the longest possible duration of a suspicion, in a cluster of `maxMembers` nodes. */

@@ -77,11 +77,11 @@ export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: numbe
  * suspect.
  */
 export function confirmationsNeeded(clusterSize: number): number {
-  return clusterSize - 2 < CONFIRMATIONS ? 0 : CONFIRMATIONS;
+  return clusterSize - 2 < CONFIRMATIONS_NEEDED ? 0 : CONFIRMATIONS_NEEDED;
 }
 
 /** Lifeguard's parameter K. The value is the default `suspicionMult` minus 2. */
-const CONFIRMATIONS = 2;
+const CONFIRMATIONS_NEEDED = 2;
 
 /** Returns the minimum duration of a suspicion: `baseMs * max(1, log10(clusterSize))`. */
 export function suspicionMinMs(baseMs: number, clusterSize: number): number {

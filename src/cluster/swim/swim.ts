@@ -50,31 +50,31 @@ import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
  * - To *expel* a node is to ban it from the cluster.
  */
 export class Swim {
-  readonly #parts: ReturnType<typeof createParts>;
+  readonly #components: ReturnType<typeof createComponents>;
 
   /** @throws RpcError `INVALID_ARGUMENT` if the node id, an address or the tags are invalid. */
   constructor(options: SwimOptions) {
-    this.#parts = createParts(options);
+    this.#components = createComponents(options);
   }
 
   /** Reports whether the local node's side of the cluster has a quorum, or is partitioned. */
   get partition(): PartitionReport {
-    return this.#parts.partition;
+    return this.#components.partition;
   }
 
   /** Starts the periodic timers, announces the local node, and joins through the seeds, if any. */
   start(now: number): readonly SwimEffect[] {
-    const { timers, settings, random, epochs } = this.#parts.context;
-    if (this.#parts.context.phase !== 'idle') return [];
+    const { timers, settings, random, epochs } = this.#components.context;
+    if (this.#components.context.phase !== 'idle') return [];
     epochs.start(now);
-    this.#parts.context.phase = 'running';
+    this.#components.context.phase = 'running';
     timers.set('probe', 0, settings.probeIntervalMs * random.next());
     timers.set('heartbeat', 0, settings.heartbeatIntervalMs * random.next());
-    this.#parts.sync.schedule(random.next());
-    timers.set('housekeeping', 0, HOUSEKEEPING_MS);
-    this.#parts.heal.start();
-    this.#parts.localNode.announce();
-    return this.#finish(now);
+    this.#components.sync.schedule(random.next());
+    timers.set('housekeeping', 0, HOUSEKEEPING_INTERVAL_MS);
+    this.#components.heal.start();
+    this.#components.localNode.announce();
+    return this.#finishStep(now);
   }
 
   /**
@@ -82,8 +82,8 @@ export class Swim {
    * throws: it is reported by a `dropped` effect with the reason.
    */
   handleDatagram(bytes: Uint8Array, from: string, now: number): readonly SwimEffect[] {
-    this.#parts.inbound.handleDatagram(bytes, from, now);
-    return this.#finish(now);
+    this.#components.inbound.handleDatagram(bytes, from, now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -92,20 +92,20 @@ export class Swim {
    * ack for which the timer is waiting.
    */
   handleTimer(timer: SwimTimer, now: number): readonly SwimEffect[] {
-    if (this.#parts.context.timers.claim(timer)) this.#runTimer(timer, now);
-    return this.#finish(now);
+    if (this.#components.context.timers.claim(timer)) this.#runTimer(timer, now);
+    return this.#finishStep(now);
   }
 
   /** Handles the result of the `sendReliablePing` effect that had this token. */
   handleReliablePingResult(token: number, result: ReliablePingResult, now: number): readonly SwimEffect[] {
-    const { nameGuard, prober } = this.#parts;
+    const { nameGuard, prober } = this.#components;
     if (!nameGuard.handleReliable(token, result)) prober.handleReliable(token, result);
-    return this.#finish(now);
+    return this.#finishStep(now);
   }
 
   /** Returns the request that the local node sends to a seed in order to join the cluster. */
   createJoinRequest(): JoinRequest {
-    return this.#parts.join.createRequest();
+    return this.#components.join.createRequest();
   }
 
   /**
@@ -113,14 +113,14 @@ export class Swim {
    * the same token, which this call or a later one returns.
    */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
-    this.#parts.join.handleRequest(request, token, now);
-    return this.#finish(now);
+    this.#components.join.handleRequest(request, token, now);
+    return this.#finishStep(now);
   }
 
   /** Handles a seed's reply to the join `request` that the local node has sent. */
   handleJoinReply(reply: JoinReply, request: JoinRequest, now: number): readonly SwimEffect[] {
-    this.#parts.join.handleReply(reply, request, now);
-    return this.#finish(now);
+    this.#components.join.handleReply(reply, request, now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -128,7 +128,7 @@ export class Swim {
    * sending, so that the request describes the current view.
    */
   createSyncRequest(): SyncRequest {
-    return this.#parts.sync.createRequest();
+    return this.#components.sync.createRequest();
   }
 
   /**
@@ -140,8 +140,8 @@ export class Swim {
     request: SyncRequest,
     now: number,
   ): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
-    const reply = this.#parts.sync.handleRequest(request, now);
-    return { reply, effects: this.#finish(now) };
+    const reply = this.#components.sync.handleRequest(request, now);
+    return { reply, effects: this.#finishStep(now) };
   }
 
   /**
@@ -152,8 +152,8 @@ export class Swim {
     reply: SyncReply,
     now: number,
   ): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
-    const followUp = this.#parts.sync.handleReply(reply, now);
-    return { followUp, effects: this.#finish(now) };
+    const followUpRequest = this.#components.sync.handleReply(reply, now);
+    return { followUp: followUpRequest, effects: this.#finishStep(now) };
   }
 
   /**
@@ -161,15 +161,15 @@ export class Swim {
    * undefined, the caller must refuse the call.
    */
   handleTagsRequest(request: TagsRequest): TagsReply | undefined {
-    return this.#parts.tags.respond(request);
+    return this.#components.tags.respond(request);
   }
 
   /** Handles the result of the `fetchTags` effect that had this token. */
   handleTagsResult(token: number, result: TagsFetchResult, now: number): readonly SwimEffect[] {
-    for (const { member, tags } of this.#parts.tags.handleResult(token, result, now))
-      this.#parts.view.takeTags(member, tags, now);
-    this.#parts.tags.fetchDue(now);
-    return this.#finish(now);
+    for (const { member, tags } of this.#components.tags.handleResult(token, result, now))
+      this.#components.view.takeTags(member, tags, now);
+    this.#components.tags.fetchDue(now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -179,8 +179,8 @@ export class Swim {
    */
   setTags(tags: Tags, now: number): readonly SwimEffect[] {
     expectTags(tags);
-    this.#parts.localNode.setTags(tags);
-    return this.#finish(now);
+    this.#components.localNode.setTags(tags);
+    return this.#finishStep(now);
   }
 
   /**
@@ -188,8 +188,8 @@ export class Swim {
    * every outgoing datagram carries this number.
    */
   setLoad(load: number, serviceLoads?: ServiceLoads): void {
-    this.#parts.context.self.serviceLoads = serviceLoads;
-    this.#parts.context.self.load = Math.max(0, Math.floor(load));
+    this.#components.context.self.serviceLoads = serviceLoads;
+    this.#components.context.self.load = Math.max(0, Math.floor(load));
   }
 
   /**
@@ -197,8 +197,8 @@ export class Swim {
    * one, and only its first 256 entries are used.
    */
   followLoads(nodeIds: readonly string[], now: number): readonly SwimEffect[] {
-    this.#parts.loads.follow(nodeIds);
-    return this.#finish(now);
+    this.#components.loads.follow(nodeIds);
+    return this.#finishStep(now);
   }
 
   /**
@@ -206,8 +206,8 @@ export class Swim {
    * declared them permanently gone. See {@link PartitionReport.forgetMissingNodes}.
    */
   forgetMissingNodes(now: number): readonly SwimEffect[] {
-    this.#parts.partition.forgetMissingNodes(now);
-    return this.#finish(now);
+    this.#components.partition.forgetMissingNodes(now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -216,10 +216,10 @@ export class Swim {
    * running, that effect is returned immediately.
    */
   leave(now: number): readonly SwimEffect[] {
-    const { context, leave } = this.#parts;
+    const { context, leave } = this.#components;
     if (context.phase === 'running') leave.begin();
     else if (context.phase !== 'leaving') context.push({ kind: 'leaveFinished' });
-    return this.#finish(now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -228,11 +228,11 @@ export class Swim {
    * replacement process can already use the same node id and ports.
    */
   watch(now: number): readonly SwimEffect[] {
-    const { context, sync } = this.#parts;
+    const { context, sync } = this.#components;
     if (context.phase !== 'stopped' || context.self.state !== 'left') return [];
     context.phase = 'watching';
     sync.schedule(context.random.next());
-    return this.#finish(now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -240,8 +240,8 @@ export class Swim {
    * node failed. Calling it again has no effect.
    */
   stop(now: number): readonly SwimEffect[] {
-    this.#parts.context.stop();
-    return this.#finish(now);
+    this.#components.context.stop();
+    return this.#finishStep(now);
   }
 
   /**
@@ -249,8 +249,8 @@ export class Swim {
    * expelled node. A readmitted node may join again.
    */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
-    this.#parts.view.setExpelled(nodeId, isExpelled, now);
-    return this.#finish(now);
+    this.#components.view.setExpelled(nodeId, isExpelled, now);
+    return this.#finishStep(now);
   }
 
   /**
@@ -258,11 +258,11 @@ export class Swim {
    * shows that the peer is alive. This method is cheap enough to call for every message.
    */
   noteContact(nodeId: string, now: number): void {
-    const member = this.#parts.context.table.get(nodeId);
+    const member = this.#components.context.table.get(nodeId);
     if (member === undefined) return;
     member.lastContactMs = now;
     member.lastCallMs = now;
-    this.#parts.context.phi.contact(nodeId, now);
+    this.#components.context.phi.contact(nodeId, now);
   }
 
   /**
@@ -270,7 +270,7 @@ export class Swim {
    * peers to which a connection is open.
    */
   setConnected(nodeId: string, isConnected: boolean): void {
-    this.#parts.context.phi.setConnected(nodeId, isConnected);
+    this.#components.context.phi.setConnected(nodeId, isConnected);
   }
 
   /**
@@ -283,53 +283,53 @@ export class Swim {
    * deadlines of suspicions and of the partition detector.
    */
   noteStall(stallMs: number, now: number): readonly SwimEffect[] {
-    const { health, settings, without, phase } = this.#parts.context;
+    const { health, settings, without, phase } = this.#components.context;
     if (phase === 'running' && !without.has('stallRecognition')) {
       if (stallMs > settings.probeTimeoutMs / 2) health.add(1);
       if (stallMs > settings.probeTimeoutMs) {
-        this.#parts.prober.voidAll();
-        this.#parts.heartbeats.voidAll(now);
-        this.#parts.view.shiftSuspicions(stallMs, now);
-        this.#parts.partition.shift(stallMs, now);
+        this.#components.prober.voidAll();
+        this.#components.heartbeats.voidAll(now);
+        this.#components.view.shiftSuspicions(stallMs, now);
+        this.#components.partition.shift(stallMs, now);
       }
     }
-    return this.#finish(now);
+    return this.#finishStep(now);
   }
 
   /**
    * Returns the local node, followed by all members that have been reported to event subscribers.
    */
   nodes(): readonly NodeInfo[] {
-    const nodes = [toNodeInfo(this.#parts.context.self)];
-    for (const member of this.#parts.context.table.all()) if (member.isAnnounced) nodes.push(toNodeInfo(member));
+    const nodes = [toNodeInfo(this.#components.context.self)];
+    for (const member of this.#components.context.table.all()) if (member.isAnnounced) nodes.push(toNodeInfo(member));
     return nodes;
   }
 
   /** Returns the node with this id, or undefined if {@link nodes} does not list it. */
   node(nodeId: string): NodeInfo | undefined {
-    const { self, table } = this.#parts.context;
+    const { self, table } = this.#components.context;
     const member = nodeId === self.nodeId ? self : table.get(nodeId);
     return member?.isAnnounced || member?.isLocal ? toNodeInfo(member) : undefined;
   }
 
   /** The number of events emitted so far. {@link nodes} reflects all of these events. */
   get version(): number {
-    return this.#parts.context.version;
+    return this.#components.context.version;
   }
 
   /** How often the local node has refuted a claim that it is suspect, has failed or has left. */
   get refutations(): number {
-    return this.#parts.context.counters.refutations;
+    return this.#components.context.counters.refutations;
   }
 
   /** Returns the ids of the peers to which the local node sends heartbeats. */
   watched(): readonly string[] {
-    return this.#parts.context.phi.watched();
+    return this.#components.context.phi.watched();
   }
 
   /** Returns a peer's suspicion level (phi), or undefined if the peer gets no heartbeats. */
   phi(nodeId: string, now: number): number | undefined {
-    return this.#parts.context.phi.phi(nodeId, now);
+    return this.#components.context.phi.phi(nodeId, now);
   }
 
   /**
@@ -337,21 +337,21 @@ export class Swim {
    * list is empty if the phi detector does not watch the peer.
    */
   heartbeatHistory(nodeId: string): readonly number[] {
-    return this.#parts.context.phi.history(nodeId);
+    return this.#components.context.phi.history(nodeId);
   }
 
   stats(): SwimStats {
-    const { table, health, queue, counters, phi, partition } = this.#parts.context;
-    const byState = { alive: 1, suspect: 0, failed: 0, left: 0 };
-    for (const member of table.all()) if (member.isAnnounced) byState[member.state] += 1;
+    const { table, health, queue, counters, phi, partition } = this.#components.context;
+    const countsByState = { alive: 1, suspect: 0, failed: 0, left: 0 };
+    for (const member of table.all()) if (member.isAnnounced) countsByState[member.state] += 1;
     return {
-      ...byState,
+      ...countsByState,
       remembered: table.size,
       watched: phi.watched().length,
       healthScore: health.score,
       isPartitioned: partition.isPartitioned,
       newsWaiting: queue.size,
-      directTimeoutMs: this.#parts.prober.directTimeoutMs,
+      directTimeoutMs: this.#components.prober.directTimeoutMs,
       counters: { ...counters, dropped: { ...counters.dropped } },
     };
   }
@@ -359,46 +359,47 @@ export class Swim {
   #runTimer({ kind, key }: SwimTimer, now: number): void {
     switch (kind) {
       case 'probe':
-        return this.#parts.prober.tick(now);
+        return this.#components.prober.tick(now);
       case 'gossip':
-        this.#parts.gossip.tick(now);
-        return this.#parts.leave.finishIfSpread();
+        this.#components.gossip.tick(now);
+        return this.#components.leave.finishIfSpread();
       case 'heartbeat':
-        return this.#parts.heartbeats.tick(now);
+        return this.#components.heartbeats.tick(now);
       case 'sync':
-        return this.#parts.sync.tick();
+        return this.#components.sync.tick();
       case 'reconnect':
-        return this.#parts.heal.handleReconnectTimer();
+        return this.#components.heal.handleReconnectTimer();
       case 'seeds':
-        return this.#parts.heal.handleSeedsTimer();
+        return this.#components.heal.handleSeedsTimer();
       case 'housekeeping':
-        this.#parts.context.timers.set('housekeeping', 0, HOUSEKEEPING_MS);
-        return this.#parts.view.forgetOld(now);
+        this.#components.context.timers.set('housekeeping', 0, HOUSEKEEPING_INTERVAL_MS);
+        return this.#components.view.forgetOld(now);
       case 'probeDirect':
-        return this.#parts.prober.handleDirectTimeout(Number(key));
+        return this.#components.prober.handleDirectTimeout(Number(key));
       case 'probeVerdict':
-        return this.#parts.prober.handleVerdict(Number(key), now);
+        return this.#components.prober.handleVerdict(Number(key), now);
       case 'relay':
-        return this.#parts.relay.handleTimer(Number(key));
+        return this.#components.relay.handleTimer(Number(key));
       case 'phiCheck':
-        return this.#parts.heartbeats.handlePhiCheck(String(key), now);
+        return this.#components.heartbeats.handlePhiCheck(String(key), now);
       case 'suspicion':
-        return this.#parts.view.endSuspicion(String(key), now);
+        return this.#components.view.endSuspicion(String(key), now);
       case 'nameCheck':
-        return this.#parts.nameGuard.handleTimer(Number(key));
+        return this.#components.nameGuard.handleTimer(Number(key));
       case 'partition':
-        return this.#parts.partition.judge(now);
+        return this.#components.partition.judge(now);
       case 'localHealth':
-        // This timer only has to cause a call of `#finish`, which reports a changed health score.
+        // This timer only has to cause a call of `#finishStep`, which reports a changed health
+        // score.
         return;
       case 'greeting':
-        return this.#parts.greeter.tick(now);
+        return this.#components.greeter.tick(now);
       case 'loads':
-        return this.#parts.loads.tick(now);
+        return this.#components.loads.tick(now);
       case 'tags':
-        return this.#parts.tags.tick(now);
+        return this.#components.tags.tick(now);
       case 'leave':
-        return this.#parts.leave.finish();
+        return this.#components.leave.finish();
       default:
         assertNever(kind, 'timer');
     }
@@ -408,62 +409,72 @@ export class Swim {
    * Runs the checks that are needed once after each input, however many members the input has
    * changed, and returns the effects that were collected while handling the input.
    */
-  #finish(now: number): readonly SwimEffect[] {
-    this.#parts.context.epochs.tick(now);
-    if (this.#parts.context.hasSizeChanged && this.#parts.context.phase === 'running') {
-      this.#parts.context.hasSizeChanged = false;
-      this.#parts.heal.handleSizeChange();
-      this.#parts.partition.judge(now);
+  #finishStep(now: number): readonly SwimEffect[] {
+    this.#components.context.epochs.tick(now);
+    if (this.#components.context.hasSizeChanged && this.#components.context.phase === 'running') {
+      this.#components.context.hasSizeChanged = false;
+      this.#components.heal.handleSizeChange();
+      this.#components.partition.judge(now);
     }
-    this.#parts.view.bound(now);
-    this.#parts.health.reportIfChanged(now);
-    return this.#parts.context.takeEffects();
+    this.#components.view.bound(now);
+    this.#components.health.reportIfChanged(now);
+    return this.#components.context.takeEffects();
   }
 }
 
-const HOUSEKEEPING_MS = 10_000;
+const HOUSEKEEPING_INTERVAL_MS = 10_000;
 
 /** Creates the components of the engine, each after the components that it depends on. */
-function createParts(options: SwimOptions) {
+function createComponents(options: SwimOptions) {
   const { clusterName = 'default', hasSeeds = false } = options;
   expectText('clusterName', clusterName);
   const context = new SwimContext({ ...options, clusterName, self: createLocalMember(options) });
   const gossip = new Gossip(context);
   const nameGuard = new NameGuard(context, gossip);
   const localNode = new LocalNode(context, gossip, nameGuard);
-  const tags = new TagExchange(context);
-  const view = new ClusterView(context, { gossip, localNode, tags });
+  const tagExchange = new TagExchange(context);
+  const view = new ClusterView(context, { gossip, localNode, tags: tagExchange });
   const prober = new Prober(context, { gossip, view });
   const relay = new Relay(context, gossip);
   const heartbeats = new Heartbeats(context, gossip, prober);
   const heal = new Heal(context, gossip, hasSeeds);
-  const loads = new LoadFollower(context, gossip);
-  const inbound = new Inbound(context, { gossip, localNode, view, prober, relay, heartbeats, nameGuard, heal, loads });
+  const loadFollower = new LoadFollower(context, gossip);
+  const inbound = new Inbound(context, {
+    gossip,
+    localNode,
+    view,
+    prober,
+    relay,
+    heartbeats,
+    nameGuard,
+    heal,
+    loads: loadFollower,
+  });
   const greeter = new Greeter(context, gossip);
   const join = new Join(context, { view, localNode, nameGuard, greeter });
   const leave = new Leave(context, gossip);
   const sync = new Sync(context, { view, localNode });
-  const partition = new PartitionReport(context, view);
-  const health = new HealthReport(context);
+  const partitionReport = new PartitionReport(context, view);
+  const healthReport = new HealthReport(context);
   return {
     context,
     gossip,
     nameGuard,
     localNode,
-    tags,
+    tags: tagExchange,
     view,
     prober,
     relay,
     heartbeats,
     heal,
-    loads,
+    loads: loadFollower,
     inbound,
     greeter,
     join,
     leave,
     sync,
-    partition,
-    health,
+    partition: partitionReport,
+    health: healthReport,
   };
 }
 

@@ -27,8 +27,8 @@ import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts
  * 3. Node A applies the records, refutes any false claim about itself, and sends the wanted
  *    records.
  *
- * With more than {@link PAGE_SIZE} members, the view is divided into pages by the hash of the node
- * id. Each sync then covers one page, in round-robin order.
+ * With more than {@link MEMBERS_PER_PAGE} members, the view is divided into pages by the hash of
+ * the node id. Each sync then covers one page, in round-robin order.
  */
 export class Sync {
   readonly #context: SwimContext;
@@ -36,7 +36,7 @@ export class Sync {
   readonly #localNode: LocalNode;
   #nextPage = 0;
 
-  constructor(context: SwimContext, parts: SyncParts) {
+  constructor(context: SwimContext, parts: SyncComponents) {
     this.#context = context;
     this.#view = parts.view;
     this.#localNode = parts.localNode;
@@ -48,9 +48,9 @@ export class Sync {
     const { table, random, phase } = this.#context;
     // In the `watching` phase the local node receives no gossip. So it also polls departed nodes,
     // in case they have restarted or their leave message was forged.
-    const departed =
+    const departedMembers =
       phase === 'watching' && random.next() < DEPARTED_POLL_FRACTION ? table.sampleDown(1, random, hasAddress) : [];
-    for (const partner of [...table.sampleActive(1, random), ...departed])
+    for (const partner of [...table.sampleActive(1, random), ...departedMembers])
       this.#context.requestSync(partner, 'antiEntropy');
   }
 
@@ -58,21 +58,21 @@ export class Sync {
   schedule(share: number): void {
     const { timers, settings, clusterSize, phase } = this.#context;
     const intervalMs = phase === 'watching' ? WATCH_INTERVAL_MS : settings.syncIntervalMs;
-    if (intervalMs > 0) timers.set('sync', 0, intervalMs * syncScale(clusterSize) * share);
+    if (intervalMs > 0) timers.set('sync', 0, intervalMs * syncIntervalScale(clusterSize) * share);
   }
 
   createRequest(): SyncRequest {
     const { clusterName, self, table } = this.#context;
-    const pages = Math.max(1, Math.ceil((table.size + 1) / PAGE_SIZE));
-    const page = this.#nextPage++ % pages;
+    const pageCount = Math.max(1, Math.ceil((table.size + 1) / MEMBERS_PER_PAGE));
+    const pageIndex = this.#nextPage++ % pageCount;
     // An attacker can forge node ids that all hash to the same page. Truncate the list, because the
     // peer would refuse a digest with too many entries.
-    const listed = this.#membersOnPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
-    const digest = listed.map((member) => {
+    const pageMembers = this.#membersOnPage(pageIndex, pageCount).slice(0, MAX_DIGEST_ENTRIES);
+    const digest = pageMembers.map((member) => {
       const { nodeId, epoch, incarnation, state } = member;
       return { nodeId, epoch, incarnation, state, checksum: checksumOf(member, self.nodeId) };
     });
-    return { clusterName, sender: toRecord(self), page, pages, digest, records: [] };
+    return { clusterName, sender: toRecord(self), page: pageIndex, pages: pageCount, digest, records: [] };
   }
 
   /**
@@ -100,7 +100,7 @@ export class Sync {
     const { clusterName, self, table, phase, isLearning } = this.#context;
     const { sender } = reply;
     if (!isLearning || sender.nodeId === self.nodeId) return undefined;
-    const before = { epoch: self.epoch, incarnation: self.incarnation };
+    const previousVersion = { epoch: self.epoch, incarnation: self.incarnation };
     this.#view.hearRecord(sender, sender.nodeId, now);
     for (const record of reply.records) this.#applyReplyRecord(record, sender.nodeId, now);
     this.#recordContact(sender, now);
@@ -109,9 +109,9 @@ export class Sync {
     if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#repeatSync(sender);
     // In the `watching` phase the local view may be stale, so no records are sent.
     if (phase === 'watching') return undefined;
-    const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
-    if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
-    const { records, hasMore } = fitRecords(wanted);
+    const requestedMembers = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
+    if (requestedMembers.length === 0 && compareVersions(self, previousVersion) === 0) return undefined;
+    const { records, hasMore } = fitRecords(requestedMembers);
     // If the wanted records do not all fit, start another sync. The reply to a follow-up request
     // never asks for more records.
     if (hasMore) this.#repeatSync(sender);
@@ -131,34 +131,39 @@ export class Sync {
 
   #createReply(digest: readonly DigestEntry[], request: SyncRequest, now: number): SyncReply {
     const { self, table, isFull } = this.#context;
-    const listed = new Set<string>();
-    const toSend: Member[] = [];
-    const wanted: string[] = [];
+    const digestNodeIds = new Set<string>();
+    const membersToSend: Member[] = [];
+    const wantedNodeIds: string[] = [];
     for (const entry of digest) {
-      if (listed.has(entry.nodeId)) continue;
-      listed.add(entry.nodeId);
-      const stored = table.get(entry.nodeId);
+      if (digestNodeIds.has(entry.nodeId)) continue;
+      digestNodeIds.add(entry.nodeId);
+      const storedMember = table.get(entry.nodeId);
       if (entry.nodeId === self.nodeId) continue;
-      if (stored === undefined ? isActive(entry.state) && !isFull : isBehind(stored, entry)) wanted.push(entry.nodeId);
-      else if (stored !== undefined && (supersedes(stored, entry) || differs(stored, entry, request.sender.nodeId)))
-        toSend.push(stored);
+      if (storedMember === undefined ? isActive(entry.state) && !isFull : isBehind(storedMember, entry))
+        wantedNodeIds.push(entry.nodeId);
+      else if (
+        storedMember !== undefined &&
+        (supersedes(storedMember, entry) || differsFromDigest(storedMember, entry, request.sender.nodeId))
+      )
+        membersToSend.push(storedMember);
     }
     for (const member of this.#membersOnPage(request.page, request.pages)) {
-      if (member !== self && !listed.has(member.nodeId) && isWorthSending(member, now)) toSend.push(member);
+      if (member !== self && !digestNodeIds.has(member.nodeId) && isWorthSending(member, now))
+        membersToSend.push(member);
     }
-    const { records, hasMore } = fitRecords(toSend);
+    const { records, hasMore } = fitRecords(membersToSend);
     return {
       sender: toRecord(self),
       records,
-      wanted: wanted.filter((nodeId) => nodeId !== request.sender.nodeId),
+      wanted: wantedNodeIds.filter((nodeId) => nodeId !== request.sender.nodeId),
       hasMore,
     };
   }
 
   /** Returns the known nodes, including the local one, whose ids hash to the given page. */
   #membersOnPage(page: number, pages: number): Member[] {
-    const all = [this.#context.self, ...this.#context.table.all()];
-    return pages === 1 ? all : all.filter((member) => hashText(member.nodeId) % pages === page);
+    const allMembers = [this.#context.self, ...this.#context.table.all()];
+    return pages === 1 ? allMembers : allMembers.filter((member) => hashText(member.nodeId) % pages === page);
   }
 
   /** Requests another sync with the same peer, for the same page of the view. */
@@ -174,7 +179,7 @@ export class Sync {
   }
 }
 
-interface SyncParts {
+interface SyncComponents {
   readonly view: ClusterView;
   readonly localNode: LocalNode;
 }
@@ -183,7 +188,7 @@ interface SyncParts {
  * Returns the factor by which the sync interval grows with the cluster's size. It is 1 for up to 32
  * nodes, and one more for each doubling.
  */
-function syncScale(clusterSize: number): number {
+function syncIntervalScale(clusterSize: number): number {
   return clusterSize <= 32 ? 1 : Math.ceil(Math.log2(clusterSize) - 5) + 1;
 }
 
@@ -193,16 +198,16 @@ export function fitRecords(members: readonly Member[]): {
   readonly hasMore: boolean;
 } {
   const records: MemberRecord[] = [];
-  let bytes = 0;
-  const alive = members.filter((member) => member.state === 'alive');
-  const rest = members.filter((member) => member.state !== 'alive');
-  for (const member of [...alive, ...rest]) {
+  let totalBytes = 0;
+  const aliveMembers = members.filter((member) => member.state === 'alive');
+  const nonAliveMembers = members.filter((member) => member.state !== 'alive');
+  for (const member of [...aliveMembers, ...nonAliveMembers]) {
     // A suspicion can arrive before the member's addresses are known. Skip such a member, because
     // the receiver rejects the whole message if an active record has no address.
     if (isActive(member.state) && !hasAddress(member)) continue;
     const record = toRecord(member);
-    bytes += recordBytes(record);
-    if (bytes > MAX_RECORDS_BYTES) return { records, hasMore: true };
+    totalBytes += recordBytes(record);
+    if (totalBytes > MAX_RECORDS_BYTES) return { records, hasMore: true };
     records.push(record);
   }
   return { records, hasMore: false };
@@ -233,7 +238,7 @@ function isBehind(stored: Member, entry: DigestEntry): boolean {
  * then sent the local record. When it sees the contradiction it suspects the member, which makes
  * the member announce a higher version with the true data.
  */
-function differs(stored: Member, entry: DigestEntry, senderId: string): boolean {
+function differsFromDigest(stored: Member, entry: DigestEntry, senderId: string): boolean {
   if (entry.checksum === undefined || stored.state !== 'alive' || entry.state !== 'alive') return false;
   return compareVersions(entry, stored) === 0 && entry.checksum !== checksumOf(stored, senderId);
 }
@@ -244,25 +249,26 @@ function differs(stored: Member, entry: DigestEntry, senderId: string): boolean 
  * for every sender.
  */
 function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
-  const announced =
-    tagsReference === undefined ? textOf(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
-  return hashText(`${senderId} ${address} ${gossipAddress} ${announced}`);
+  const announcedTagsText =
+    tagsReference === undefined ? tagsToText(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
+  return hashText(`${senderId} ${address} ${gossipAddress} ${announcedTagsText}`);
 }
 
-function textOf(tags: Tags): string {
-  const text = TAG_TEXTS.get(tags) ?? JSON.stringify(Object.entries(tags).sort(([a], [b]) => (a < b ? -1 : 1)));
-  TAG_TEXTS.set(tags, text);
-  return text;
+function tagsToText(tags: Tags): string {
+  const tagsText =
+    TAG_TEXT_CACHE.get(tags) ?? JSON.stringify(Object.entries(tags).sort(([a], [b]) => (a < b ? -1 : 1)));
+  TAG_TEXT_CACHE.set(tags, tagsText);
+  return tagsText;
 }
 
 /**
  * Caches the sorted text of each tags object. Sorting the tags of thousands of members for every
  * sync would block the event loop.
  */
-const TAG_TEXTS = new WeakMap<Tags, string>();
+const TAG_TEXT_CACHE = new WeakMap<Tags, string>();
 
 /** The maximum average number of members on a page, and therefore in one digest. */
-export const PAGE_SIZE = 4096;
+export const MEMBERS_PER_PAGE = 4096;
 
 const RECENT_DEPARTURE_MS = 60_000;
 

@@ -28,7 +28,7 @@ export type TagsFetchResult =
 export class TagExchange {
   readonly #context: SwimContext;
   readonly #missingTags = new Map<string, MissingTags>();
-  readonly #fetches = new Map<number, Fetch>();
+  readonly #fetches = new Map<number, PendingTagsFetch>();
   #timerAtMs = Number.POSITIVE_INFINITY;
 
   constructor(context: SwimContext) {
@@ -42,10 +42,10 @@ export class TagExchange {
   want(member: Member, from: string, now: number): void {
     const { tagsReference } = member;
     if (tagsReference === undefined || hasCurrentTags(member)) return;
-    let missing = this.#missingTags.get(member.nodeId);
-    if (missing === undefined || !isSameReference(missing, tagsReference)) {
+    let missingTags = this.#missingTags.get(member.nodeId);
+    if (missingTags === undefined || !isSameReference(missingTags, tagsReference)) {
       const { hash, bytes } = tagsReference;
-      missing = {
+      missingTags = {
         nodeId: member.nodeId,
         hash,
         bytes,
@@ -54,11 +54,11 @@ export class TagExchange {
         dueMs: now + BATCH_DELAY_MS,
         isRequested: false,
       };
-      this.#missingTags.set(member.nodeId, missing);
-      this.#armAt(missing.dueMs, now);
+      this.#missingTags.set(member.nodeId, missingTags);
+      this.#armFetchTimerAt(missingTags.dueMs, now);
     }
-    if (!missing.sourceIds.includes(from)) missing.sourceIds.push(from);
-    if (missing.sourceIds.length > MAX_SOURCES) missing.sourceIds.splice(1, 1);
+    if (!missingTags.sourceIds.includes(from)) missingTags.sourceIds.push(from);
+    if (missingTags.sourceIds.length > MAX_TAG_SOURCES) missingTags.sourceIds.splice(1, 1);
   }
 
   /** Handles the `tags` timer by starting the fetches that are due. */
@@ -76,43 +76,43 @@ export class TagExchange {
     result: TagsFetchResult,
     now: number,
   ): readonly { readonly member: Member; readonly tags: Tags }[] {
-    const fetch = this.#fetches.get(token);
+    const pendingFetch = this.#fetches.get(token);
     this.#fetches.delete(token);
-    const found = new Map(
+    const encodedTagsById = new Map(
       result.kind === 'answered' ? result.reply.found.map(({ nodeId, encoded }) => [nodeId, encoded]) : [],
     );
-    const fetched: { member: Member; tags: Tags }[] = [];
-    for (const missing of fetch?.entries ?? []) {
-      const member = this.#memberLacking(missing);
-      if (this.#missingTags.get(missing.nodeId) !== missing || member === undefined) continue;
-      missing.isRequested = false;
-      const encoded = found.get(missing.nodeId);
-      const tags = encoded && this.#verify(missing, encoded);
+    const fetchedTags: { member: Member; tags: Tags }[] = [];
+    for (const missingTags of pendingFetch?.entries ?? []) {
+      const member = this.#memberLackingTags(missingTags);
+      if (this.#missingTags.get(missingTags.nodeId) !== missingTags || member === undefined) continue;
+      missingTags.isRequested = false;
+      const encodedTags = encodedTagsById.get(missingTags.nodeId);
+      const tags = encodedTags && this.#verifyTags(missingTags, encodedTags);
       if (tags !== undefined) {
-        this.#missingTags.delete(missing.nodeId);
-        fetched.push({ member, tags });
+        this.#missingTags.delete(missingTags.nodeId);
+        fetchedTags.push({ member, tags });
         continue;
       }
-      if (encoded !== undefined) this.#context.drop('wrongTags', fetch?.sourceAddress ?? '');
-      this.#scheduleRetry(missing, result, now);
+      if (encodedTags !== undefined) this.#context.drop('wrongTags', pendingFetch?.sourceAddress ?? '');
+      this.#scheduleRetry(missingTags, result, now);
     }
-    return fetched;
+    return fetchedTags;
   }
 
   /** Starts the fetches that are due, within the limits on concurrent fetches and on memory. */
   fetchDue(now: number): void {
-    if (!this.#context.isLearning || this.#fetches.size >= MAX_FETCHES) return;
-    const due = this.#due(now);
-    const heldBytes = due.length === 0 ? 0 : this.#freeMemory();
+    if (!this.#context.isLearning || this.#fetches.size >= MAX_PENDING_FETCHES) return;
+    const dueEntries = this.#entriesDueForFetch(now);
+    const heldBytes = dueEntries.length === 0 ? 0 : this.#freeMemory();
     if (heldBytes >= MAX_HELD_BYTES) {
       this.#context.drop('tagsFull', '');
-      return this.#armAt(now + RETRY_WHEN_FULL_MS, now);
+      return this.#armFetchTimerAt(now + RETRY_WHEN_FULL_MS, now);
     }
-    for (const missing of due) {
-      if (this.#fetches.size >= MAX_FETCHES) break;
-      if (!missing.isRequested) this.#begin(missing, heldBytes >= OWNER_ONLY_THRESHOLD_BYTES, now);
+    for (const missingTags of dueEntries) {
+      if (this.#fetches.size >= MAX_PENDING_FETCHES) break;
+      if (!missingTags.isRequested) this.#beginFetch(missingTags, heldBytes >= OWNER_ONLY_THRESHOLD_BYTES, now);
     }
-    this.#arm(now);
+    this.#armFetchTimer(now);
   }
 
   /**
@@ -120,16 +120,16 @@ export class TagExchange {
    * fetch. Members that have contacted the local node come first, because forged nodes could
    * otherwise occupy all the concurrent fetches.
    */
-  #due(now: number): readonly MissingTags[] {
-    const contacted: MissingTags[] = [];
-    const neverContacted: MissingTags[] = [];
-    for (const missing of this.#missingTags.values()) {
-      const member = this.#memberLacking(missing);
-      if (member === undefined) this.#missingTags.delete(missing.nodeId);
-      else if (!missing.isRequested && missing.dueMs <= now)
-        (member.lastContactMs === undefined ? neverContacted : contacted).push(missing);
+  #entriesDueForFetch(now: number): readonly MissingTags[] {
+    const contactedEntries: MissingTags[] = [];
+    const uncontactedEntries: MissingTags[] = [];
+    for (const missingTags of this.#missingTags.values()) {
+      const member = this.#memberLackingTags(missingTags);
+      if (member === undefined) this.#missingTags.delete(missingTags.nodeId);
+      else if (!missingTags.isRequested && missingTags.dueMs <= now)
+        (member.lastContactMs === undefined ? uncontactedEntries : contactedEntries).push(missingTags);
     }
-    return contacted.concat(neverContacted);
+    return contactedEntries.concat(uncontactedEntries);
   }
 
   /**
@@ -152,21 +152,21 @@ export class TagExchange {
   respond(request: TagsRequest): TagsReply | undefined {
     const { clusterName, self, table, phase } = this.#context;
     if (request.clusterName !== clusterName || phase === 'idle' || phase === 'stopped') return undefined;
-    const found: { nodeId: string; encoded: Uint8Array }[] = [];
-    let bytes = 0;
+    const foundTags: { nodeId: string; encoded: Uint8Array }[] = [];
+    let replyBytes = 0;
     for (const { nodeId, hash } of request.wanted.slice(0, MAX_TAGS_ASKED)) {
       const member = nodeId === self.nodeId ? self : table.get(nodeId);
       if (member?.tagsHash !== hash) continue;
-      const encoded = encodeTags(member.tags);
-      bytes += encoded.length;
-      if (bytes > MAX_BATCH_BYTES) break;
-      found.push({ nodeId, encoded });
+      const encodedTags = encodeTags(member.tags);
+      replyBytes += encodedTags.length;
+      if (replyBytes > MAX_BATCH_BYTES) break;
+      foundTags.push({ nodeId, encoded: encodedTags });
     }
-    return { found };
+    return { found: foundTags };
   }
 
   /** Decodes fetched tags. Returns undefined unless they have the announced size and hash. */
-  #verify(missing: MissingTags, encoded: Uint8Array): Tags | undefined {
+  #verifyTags(missing: MissingTags, encoded: Uint8Array): Tags | undefined {
     const isAsAnnounced = encoded.length === missing.bytes && this.#context.hashTags(encoded) === missing.hash;
     return isAsAnnounced ? decodeTags(encoded) : undefined;
   }
@@ -174,35 +174,35 @@ export class TagExchange {
   #scheduleRetry(missing: MissingTags, result: TagsFetchResult, now: number): void {
     const { random } = this.#context;
     const backoffMs = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** missing.attempts);
-    const busyMs = result.kind === 'failed' ? Math.min(MAX_BACKOFF_MS, result.retryAfterMs ?? 0) : 0;
+    const retryAfterMs = result.kind === 'failed' ? Math.min(MAX_BACKOFF_MS, result.retryAfterMs ?? 0) : 0;
     missing.attempts += 1;
-    missing.dueMs = now + Math.max(backoffMs, busyMs) * (0.75 + random.next() / 2);
+    missing.dueMs = now + Math.max(backoffMs, retryAfterMs) * (0.75 + random.next() / 2);
     // Move the entry to the end of the map, so that fetches that always fail cannot starve the
     // others.
     this.#missingTags.delete(missing.nodeId);
     this.#missingTags.set(missing.nodeId, missing);
   }
 
-  #begin(first: MissingTags, isOwnerOnly: boolean, now: number): void {
+  #beginFetch(first: MissingTags, isOwnerOnly: boolean, now: number): void {
     const { clusterName, counters, table } = this.#context;
-    const source = isOwnerOnly ? table.get(first.nodeId) : this.#sourceOf(first);
-    if (source === undefined) return;
+    const sourceMember = isOwnerOnly ? table.get(first.nodeId) : this.#sourceOf(first);
+    if (sourceMember === undefined) return;
     // Send only one request at a time to each node. The next one follows when that node has
     // responded.
-    for (const { sourceId } of this.#fetches.values()) if (sourceId === source.nodeId) return;
-    const entries = isOwnerOnly ? [first] : this.#batch(first, source.nodeId, now);
-    for (const missing of entries) missing.isRequested = true;
+    for (const { sourceId } of this.#fetches.values()) if (sourceId === sourceMember.nodeId) return;
+    const entries = isOwnerOnly ? [first] : this.#collectBatch(first, sourceMember.nodeId, now);
+    for (const missingTags of entries) missingTags.isRequested = true;
     const token = this.#context.nextSequence();
-    this.#fetches.set(token, { sourceId: source.nodeId, sourceAddress: source.address, entries });
+    this.#fetches.set(token, { sourceId: sourceMember.nodeId, sourceAddress: sourceMember.address, entries });
     counters.tagFetches += 1;
     const request = { clusterName, wanted: entries.map(({ nodeId, hash }) => ({ nodeId, hash })) };
     this.#context.push({
       kind: 'fetchTags',
       token,
-      nodeId: source.nodeId,
-      address: source.address,
+      nodeId: sourceMember.nodeId,
+      address: sourceMember.address,
       request,
-      timeoutMs: TIMEOUT_MS,
+      timeoutMs: FETCH_TIMEOUT_MS,
     });
   }
 
@@ -210,15 +210,15 @@ export class TagExchange {
    * Returns `first` together with other due entries that can be fetched from the same source, up to
    * the size limits of one request.
    */
-  #batch(first: MissingTags, sourceId: string, now: number): MissingTags[] {
+  #collectBatch(first: MissingTags, sourceId: string, now: number): MissingTags[] {
     const entries = [first];
-    let bytes = first.bytes;
-    for (const missing of this.#missingTags.values()) {
-      if (entries.length >= MAX_TAGS_ASKED || bytes + missing.bytes > MAX_BATCH_BYTES) break;
-      if (missing === first || missing.isRequested || missing.dueMs > now) continue;
-      if (!missing.sourceIds.includes(sourceId) && missing.nodeId !== sourceId) continue;
-      entries.push(missing);
-      bytes += missing.bytes;
+    let batchBytes = first.bytes;
+    for (const missingTags of this.#missingTags.values()) {
+      if (entries.length >= MAX_TAGS_ASKED || batchBytes + missingTags.bytes > MAX_BATCH_BYTES) break;
+      if (missingTags === first || missingTags.isRequested || missingTags.dueMs > now) continue;
+      if (!missingTags.sourceIds.includes(sourceId) && missingTags.nodeId !== sourceId) continue;
+      entries.push(missingTags);
+      batchBytes += missingTags.bytes;
     }
     return entries;
   }
@@ -227,8 +227,8 @@ export class TagExchange {
     const { table, random } = this.#context;
     const owner = table.get(nodeId);
     const sourceId = attempts === 0 ? sourceIds[0] : attempts === 1 ? sourceIds.at(-1) : undefined;
-    const source = sourceId === undefined ? undefined : table.get(sourceId);
-    if (source !== undefined && isActive(source.state) && hasAddress(source)) return source;
+    const sourceMember = sourceId === undefined ? undefined : table.get(sourceId);
+    if (sourceMember !== undefined && isActive(sourceMember.state) && hasAddress(sourceMember)) return sourceMember;
     const usesRandomSource = attempts >= 2 && attempts % 2 === 1;
     return (usesRandomSource ? table.sampleActive(1, random, hasAddress)[0] : undefined) ?? owner;
   }
@@ -237,7 +237,7 @@ export class TagExchange {
    * Returns the member whose tags are missing. Returns undefined if the tags are no longer needed,
    * because the member is inactive, has announced other tags, or already has them.
    */
-  #memberLacking(missing: MissingTags): Member | undefined {
+  #memberLackingTags(missing: MissingTags): Member | undefined {
     const member = this.#context.table.get(missing.nodeId);
     const isWanted =
       member !== undefined &&
@@ -251,15 +251,15 @@ export class TagExchange {
    * Sets the timer for the next fetch that will become due. No timer is needed while the maximum
    * number of fetches is in flight, because the result of one of them starts the next fetch.
    */
-  #arm(now: number): void {
-    if (this.#fetches.size >= MAX_FETCHES) return;
-    let nextMs = Number.POSITIVE_INFINITY;
-    for (const missing of this.#missingTags.values())
-      if (!missing.isRequested && missing.dueMs > now) nextMs = Math.min(nextMs, missing.dueMs);
-    this.#armAt(nextMs, now);
+  #armFetchTimer(now: number): void {
+    if (this.#fetches.size >= MAX_PENDING_FETCHES) return;
+    let nextFetchMs = Number.POSITIVE_INFINITY;
+    for (const missingTags of this.#missingTags.values())
+      if (!missingTags.isRequested && missingTags.dueMs > now) nextFetchMs = Math.min(nextFetchMs, missingTags.dueMs);
+    this.#armFetchTimerAt(nextFetchMs, now);
   }
 
-  #armAt(atMs: number, now: number): void {
+  #armFetchTimerAt(atMs: number, now: number): void {
     if (atMs >= this.#timerAtMs) return;
     this.#timerAtMs = atMs;
     this.#context.timers.set('tags', 0, atMs - now);
@@ -285,7 +285,7 @@ interface MissingTags {
   isRequested: boolean;
 }
 
-interface Fetch {
+interface PendingTagsFetch {
   readonly sourceId: string;
   readonly sourceAddress: string;
   readonly entries: readonly MissingTags[];
@@ -293,12 +293,12 @@ interface Fetch {
 
 /** How long the first fetch is delayed, so that one request can cover the tags of several nodes. */
 const BATCH_DELAY_MS = 10;
-const MAX_SOURCES = 4;
+const MAX_TAG_SOURCES = 4;
 /** The maximum number of concurrent fetches. Each one goes to a different node. */
-const MAX_FETCHES = 4;
+const MAX_PENDING_FETCHES = 4;
 /** The maximum total size of the tags in one reply. */
 const MAX_BATCH_BYTES = 256 * 1024;
-const TIMEOUT_MS = 3_000;
+const FETCH_TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 30_000;
 /**

@@ -65,11 +65,12 @@ export function announcedTags({ tags, tagsReference }: HeldTags): AnnouncedTags 
  * inline.
  */
 export function ownTags(tags: Tags, hash: TagHash): HeldTags {
-  const copy = { ...tags };
-  if (tagBytes(copy) <= MAX_INLINE_TAG_BYTES) return { tags: copy, tagsHash: undefined, tagsReference: undefined };
-  const encoded = encodeTags(copy);
-  const tagsReference = { bytes: encoded.length, hash: hash(encoded) };
-  return { tags: copy, tagsHash: tagsReference.hash, tagsReference };
+  const copiedTags = { ...tags };
+  if (tagBytes(copiedTags) <= MAX_INLINE_TAG_BYTES)
+    return { tags: copiedTags, tagsHash: undefined, tagsReference: undefined };
+  const encodedTags = encodeTags(copiedTags);
+  const tagsReference = { bytes: encodedTags.length, hash: hash(encodedTags) };
+  return { tags: copiedTags, tagsHash: tagsReference.hash, tagsReference };
 }
 
 /** Whether two sets of tags contain the same key-value pairs, in any order. */
@@ -94,15 +95,15 @@ export function expectTags(tags: unknown): asserts tags is Tags {
     if (!key.isWellFormed() || !value.isWellFormed())
       throw invalidArgument(`tags.${key}`, 'text without half an emoji (a lone surrogate)', value);
   }
-  const count = Object.keys(tags).length;
-  if (count > MAX_TAGS)
-    throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, count);
-  const bytes = tagBytes(tags as Tags);
-  if (bytes > MAX_TAG_BYTES) {
+  const tagCount = Object.keys(tags).length;
+  if (tagCount > MAX_TAGS)
+    throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, tagCount);
+  const totalBytes = tagBytes(tags as Tags);
+  if (totalBytes > MAX_TAG_BYTES) {
     throw invalidArgument(
       'tags',
       `at most ${MAX_TAG_BYTES} bytes in all, because every node of the cluster keeps them`,
-      `${bytes} bytes`,
+      `${totalBytes} bytes`,
     );
   }
 }
@@ -112,9 +113,9 @@ export function expectTags(tags: unknown): asserts tags is Tags {
  * one or two bytes.
  */
 export function tagBytes(tags: Tags): number {
-  let total = 0;
-  for (const [key, value] of Object.entries(tags)) total += textBytes(key) + textBytes(value);
-  return total;
+  let totalBytes = 0;
+  for (const [key, value] of Object.entries(tags)) totalBytes += textBytes(key) + textBytes(value);
+  return totalBytes;
 }
 
 /**
@@ -129,8 +130,8 @@ export function tagMemory(tags: Tags): number {
 const TAG_OVERHEAD_BYTES = 128;
 
 function textBytes(text: string): number {
-  const bytes = Buffer.byteLength(text);
-  return bytes + (bytes < 128 ? 1 : 2);
+  const byteLength = Buffer.byteLength(text);
+  return byteLength + (byteLength < 128 ? 1 : 2);
 }
 
 /**
@@ -140,7 +141,7 @@ function textBytes(text: string): number {
 export function writeAnnouncedTags(writer: ByteWriter, { tags, tagsReference }: AnnouncedTags): void {
   writeTags(writer, tags);
   if (tagsReference === undefined) return;
-  writer.writeUint8(TAGS_REFERENCE);
+  writer.writeUint8(TAGS_REFERENCE_TYPE);
   writer.writeVarint(2 + HASH_BYTES);
   writer.writeUint16(tagsReference.bytes);
   writer.writeRaw(Buffer.from(tagsReference.hash, 'hex'));
@@ -154,20 +155,20 @@ export function readAnnouncedTags(reader: ByteReader): AnnouncedTags {
   const tags = readTags(reader, MAX_INLINE_TAG_BYTES);
   let tagsReference: TagsReference | undefined;
   while (reader.remaining > 0) {
-    const type = reader.readUint8();
-    const body = reader.readBytesView();
-    if (type === TAGS_REFERENCE) tagsReference = readReference(body);
+    const extensionType = reader.readUint8();
+    const extensionBody = reader.readBytesView();
+    if (extensionType === TAGS_REFERENCE_TYPE) tagsReference = readReference(extensionBody);
   }
   return tagsReference === undefined ? { tags } : { tags: NO_TAGS, tagsReference };
 }
 
 function readReference(body: Buffer): TagsReference {
   if (body.length < 2 + HASH_BYTES) throw new MalformedBytesError('a reference to tags is too short');
-  const bytes = body.readUInt16LE(0);
-  if (bytes <= MAX_INLINE_TAG_BYTES || bytes > MAX_ENCODED_TAG_BYTES) {
-    throw new MalformedBytesError(`a reference to ${bytes} bytes of tags`);
+  const tagsByteLength = body.readUInt16LE(0);
+  if (tagsByteLength <= MAX_INLINE_TAG_BYTES || tagsByteLength > MAX_ENCODED_TAG_BYTES) {
+    throw new MalformedBytesError(`a reference to ${tagsByteLength} bytes of tags`);
   }
-  return { bytes, hash: body.toString('hex', 2, 2 + HASH_BYTES) };
+  return { bytes: tagsByteLength, hash: body.toString('hex', 2, 2 + HASH_BYTES) };
 }
 
 /**
@@ -194,20 +195,20 @@ export function decodeTags(encoded: Uint8Array): Tags | undefined {
 }
 
 function readTags(reader: ByteReader, maxBytes: number): Tags {
-  const count = reader.readCount(2);
-  if (count === 0) return NO_TAGS;
-  if (count > MAX_TAGS) throw new MalformedBytesError(`${count} tags, at most ${MAX_TAGS} are allowed`);
-  const pairs: [string, string][] = [];
-  for (let i = 0; i < count; i++) pairs.push([reader.readString(), reader.readString()]);
-  const tags = Object.fromEntries(pairs);
+  const tagCount = reader.readCount(2);
+  if (tagCount === 0) return NO_TAGS;
+  if (tagCount > MAX_TAGS) throw new MalformedBytesError(`${tagCount} tags, at most ${MAX_TAGS} are allowed`);
+  const tagEntries: [string, string][] = [];
+  for (let i = 0; i < tagCount; i++) tagEntries.push([reader.readString(), reader.readString()]);
+  const tags = Object.fromEntries(tagEntries);
   if (tagBytes(tags) > maxBytes) throw new MalformedBytesError(`tags take more than ${maxBytes} bytes`);
   return tags;
 }
 
 function writeTags(writer: ByteWriter, tags: Tags): void {
-  const pairs = Object.entries(tags);
-  writer.writeVarint(pairs.length);
-  for (const [key, value] of pairs) {
+  const tagEntries = Object.entries(tags);
+  writer.writeVarint(tagEntries.length);
+  for (const [key, value] of tagEntries) {
     writer.writeString(key);
     writer.writeString(value);
   }
@@ -239,4 +240,4 @@ export const MAX_ENCODED_TAG_BYTES: number = MAX_TAG_BYTES + 3;
 export const HASH_BYTES = 16;
 
 /** The type number of the announcement extension that carries a {@link TagsReference}. */
-const TAGS_REFERENCE = 1;
+const TAGS_REFERENCE_TYPE = 1;

@@ -14,8 +14,9 @@ export function readNodeId(reader: ByteReader): string {
   const nodeId = reader.readString();
   // Measure the length after decoding. Invalid UTF-8 is decoded to replacement characters, which
   // take more bytes when the id is passed on to other nodes.
-  const bytes = Buffer.byteLength(nodeId);
-  if (bytes === 0 || bytes > MAX_NODE_ID_BYTES) throw new MalformedBytesError(`a node id of ${bytes} bytes`);
+  const byteLength = Buffer.byteLength(nodeId);
+  if (byteLength === 0 || byteLength > MAX_NODE_ID_BYTES)
+    throw new MalformedBytesError(`a node id of ${byteLength} bytes`);
   return nodeId;
 }
 
@@ -42,9 +43,9 @@ export function readOptionalAddress(reader: ByteReader): string {
 }
 
 export function readState(reader: ByteReader): NodeState {
-  const rank = reader.readUint8();
-  const state = stateFromRank(rank);
-  if (state === undefined) throw new MalformedBytesError(`an unknown node state, ${rank}`);
+  const stateRank = reader.readUint8();
+  const state = stateFromRank(stateRank);
+  if (state === undefined) throw new MalformedBytesError(`an unknown node state, ${stateRank}`);
   return state;
 }
 
@@ -54,10 +55,10 @@ export function writeState(writer: ByteWriter, state: NodeState): void {
 
 /** Fills in the two-byte length prefix at `lengthAt` with the number of bytes written after it. */
 export function writeLength(writer: ByteWriter, lengthAt: number): void {
-  const end = writer.position;
+  const endOffset = writer.position;
   writer.position = lengthAt;
-  writer.writeUint16(end - lengthAt - 2);
-  writer.position = end;
+  writer.writeUint16(endOffset - lengthAt - 2);
+  writer.position = endOffset;
 }
 
 /**

@@ -68,10 +68,10 @@ export const CONFIG_NAMES = ['rpcnet.config.json', 'rpcnet.config.js', 'rpcnet.c
 function findConfig(cwd: string): string | undefined {
   const root = packageRoot(cwd);
   for (let folder = cwd; ; folder = dirname(folder)) {
-    const found = CONFIG_NAMES.filter((name) => existsSync(join(folder, name)));
-    if (found.length > 1)
-      throw new RpcError('INVALID_ARGUMENT', `${folder} has both ${found.join(' and ')}; keep one of them`);
-    if (found[0] !== undefined) return join(folder, found[0]);
+    const foundConfigNames = CONFIG_NAMES.filter((name) => existsSync(join(folder, name)));
+    if (foundConfigNames.length > 1)
+      throw new RpcError('INVALID_ARGUMENT', `${folder} has both ${foundConfigNames.join(' and ')}; keep one of them`);
+    if (foundConfigNames[0] !== undefined) return join(folder, foundConfigNames[0]);
     if (folder === root) return undefined;
   }
 }
@@ -82,7 +82,7 @@ function findConfig(cwd: string): string | undefined {
  */
 function packageRoot(cwd: string): string {
   for (let folder = cwd; ; folder = dirname(folder)) {
-    if (isShared(folder)) return cwd;
+    if (isSharedFolder(folder)) return cwd;
     if (existsSync(join(folder, 'package.json'))) return folder;
     if (dirname(folder) === folder) return cwd;
   }
@@ -92,7 +92,7 @@ function packageRoot(cwd: string): string {
  * Whether a folder has the sticky bit, as `/tmp` does. Other users can create files in such a
  * folder.
  */
-function isShared(folder: string): boolean {
+function isSharedFolder(folder: string): boolean {
   return ((statSync(folder, { throwIfNoEntry: false })?.mode ?? 0) & STICKY_BIT) !== 0;
 }
 
@@ -102,7 +102,7 @@ function readJson(path: string): unknown {
   try {
     return JSON.parse(decodeFile(readFileSync(path), 'it'));
   } catch (cause) {
-    throw unreadable(path, cause);
+    throw unreadableConfigError(path, cause);
   }
 }
 
@@ -118,7 +118,7 @@ async function importConfig(path: string): Promise<unknown> {
       throw new Error('it is UTF-16, which Node.js cannot run: save it as UTF-8');
     exports = await import(url.href);
   } catch (cause) {
-    throw unreadable(path, cause);
+    throw unreadableConfigError(path, cause);
   }
   if (exports.default !== undefined) return exports.default;
   throw new RpcError(
@@ -127,9 +127,9 @@ async function importConfig(path: string): Promise<unknown> {
   );
 }
 
-function unreadable(path: string, cause: unknown): RpcError {
-  const why = cause instanceof Error ? cause.message : String(cause);
-  return new RpcError('INVALID_ARGUMENT', `cannot read ${basename(path)}: ${why}`, { cause });
+function unreadableConfigError(path: string, cause: unknown): RpcError {
+  const causeMessage = cause instanceof Error ? cause.message : String(cause);
+  return new RpcError('INVALID_ARGUMENT', `cannot read ${basename(path)}: ${causeMessage}`, { cause });
 }
 
 function toSettings(value: unknown, path: string): GeneratorConfig {
@@ -139,17 +139,17 @@ function toSettings(value: unknown, path: string): GeneratorConfig {
   }
   const settings: Record<string, unknown> = {};
   for (const [key, setting] of Object.entries(value)) {
-    const check = Object.hasOwn(VALIDATORS, key) ? VALIDATORS[key as keyof GeneratorConfig] : undefined;
-    if (check === undefined)
+    const validator = Object.hasOwn(VALIDATORS, key) ? VALIDATORS[key as keyof GeneratorConfig] : undefined;
+    if (validator === undefined)
       throw new RpcError(
         'INVALID_ARGUMENT',
         `unknown option '${key}' in ${name}. Known options: ${CONFIG_KEYS.join(', ')}`,
       );
     if (setting === undefined) continue;
-    if (!check.isValid(setting))
+    if (!validator.isValid(setting))
       throw new RpcError(
         'INVALID_ARGUMENT',
-        `'${key}' in ${name}: expected ${check.expected}, got ${JSON.stringify(setting)}`,
+        `'${key}' in ${name}: expected ${validator.expected}, got ${JSON.stringify(setting)}`,
       );
     settings[key] = setting;
   }
@@ -165,13 +165,13 @@ function withPathsFrom(
   cwd: string,
   { input, output, openapi, ...others }: GeneratorConfig,
 ): GeneratorConfig {
-  const moved = (path: string): string => relative(cwd, resolve(folder, path)) || '.';
-  const movedInput = (one: string): string => (one.startsWith('!') ? `!${moved(one.slice(1))}` : moved(one));
+  const rebasePath = (path: string): string => relative(cwd, resolve(folder, path)) || '.';
+  const rebaseInput = (one: string): string => (one.startsWith('!') ? `!${rebasePath(one.slice(1))}` : rebasePath(one));
   return {
     ...others,
-    ...(input === undefined ? {} : { input: [input].flat().map(movedInput) }),
-    ...(output === undefined ? {} : { output: moved(output) }),
-    ...(openapi === undefined ? {} : { openapi: moved(openapi) }),
+    ...(input === undefined ? {} : { input: [input].flat().map(rebaseInput) }),
+    ...(output === undefined ? {} : { output: rebasePath(output) }),
+    ...(openapi === undefined ? {} : { openapi: rebasePath(openapi) }),
   };
 }
 
@@ -180,7 +180,7 @@ interface OptionValidator {
   isValid(value: unknown): boolean;
 }
 
-const text: OptionValidator = {
+const nonEmptyStringValidator: OptionValidator = {
   expected: 'a string that is not empty',
   isValid: (value) => typeof value === 'string' && value !== '',
 };
@@ -188,21 +188,23 @@ const text: OptionValidator = {
 const VALIDATORS: Readonly<Record<keyof GeneratorConfig, OptionValidator>> = {
   input: {
     expected: 'a path or pattern, or a list of them',
-    isValid: (value) => text.isValid(value) || (Array.isArray(value) && value.length > 0 && value.every(text.isValid)),
+    isValid: (value) =>
+      nonEmptyStringValidator.isValid(value) ||
+      (Array.isArray(value) && value.length > 0 && value.every(nonEmptyStringValidator.isValid)),
   },
-  output: text,
-  only: oneOf('server', 'client', 'types'),
-  openapi: text,
-  importExtension: oneOf('ts', 'js', 'none'),
+  output: nonEmptyStringValidator,
+  only: oneOfValidator('server', 'client', 'types'),
+  openapi: nonEmptyStringValidator,
+  importExtension: oneOfValidator('ts', 'js', 'none'),
   prune: { expected: 'true or false', isValid: (value) => typeof value === 'boolean' },
-  runtimeModule: text,
-  libraryModule: text,
+  runtimeModule: nonEmptyStringValidator,
+  libraryModule: nonEmptyStringValidator,
 };
 
 /** The names of the options that a configuration file can contain. */
 export const CONFIG_KEYS: readonly string[] = Object.keys(VALIDATORS);
 
-function oneOf(...values: readonly string[]): OptionValidator {
+function oneOfValidator(...values: readonly string[]): OptionValidator {
   return {
     expected: values.map((value) => `'${value}'`).join(', '),
     isValid: (value) => typeof value === 'string' && values.includes(value),

@@ -14,8 +14,8 @@ export function decodeFile(bytes: Buffer, name: string): string {
   };
   if (encoding === 'utf-8' && !isUtf8(bytes)) {
     const lines = bytes.toString('latin1').split('\n');
-    const line = lines.findIndex((one) => !isUtf8(Buffer.from(one, 'latin1'))) + 1;
-    refuse(`has bytes that are not UTF-8${lines.length > 1 ? ` in line ${line}` : ''}, perhaps Windows-1252`);
+    const badLineNumber = lines.findIndex((one) => !isUtf8(Buffer.from(one, 'latin1'))) + 1;
+    refuse(`has bytes that are not UTF-8${lines.length > 1 ? ` in line ${badLineNumber}` : ''}, perhaps Windows-1252`);
   }
   if (encoding !== 'utf-8' && bytes.length % 2 === 1) refuse('begins as UTF-16, but has an odd number of bytes');
   const text = new TextDecoder(encoding).decode(bytes);

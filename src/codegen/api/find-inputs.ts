@@ -17,17 +17,18 @@ export function findInputs(inputs: readonly string[], cwd: string): readonly str
       'INVALID_ARGUMENT',
       'an input is an empty string: name a definition file, a directory or a pattern',
     );
-  const found = new Set<string>();
+  const definitionPaths = new Set<string>();
   for (const input of inputs.filter((input) => !input.startsWith('!'))) {
     const definitions = definitionsOf(input, cwd);
     if (definitions.length === 0) throw new RpcError('NOT_FOUND', noMatchMessage(input));
-    for (const definition of definitions) found.add(definition);
+    for (const definition of definitions) definitionPaths.add(definition);
   }
   for (const input of inputs.filter((input) => input.startsWith('!'))) {
-    for (const definition of definitionsOf(input.slice(1), cwd)) found.delete(definition);
+    for (const definition of definitionsOf(input.slice(1), cwd)) definitionPaths.delete(definition);
   }
-  if (found.size === 0) throw new RpcError('NOT_FOUND', `the inputs ${inputs.join(', ')} exclude every *.rpc.ts file`);
-  return [...found].map(toSlashes);
+  if (definitionPaths.size === 0)
+    throw new RpcError('NOT_FOUND', `the inputs ${inputs.join(', ')} exclude every *.rpc.ts file`);
+  return [...definitionPaths].map(toSlashes);
 }
 
 /** The folders to watch for new and changed definitions. */
@@ -35,9 +36,9 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
   const folders = new Set<string>();
   for (const input of inputs.filter((input) => !input.startsWith('!'))) {
     const path = resolve(cwd, input);
-    const base = existsSync(path) || !isGlob(input) ? path : resolve(cwd, parseGlob(toSlashes(input)).base);
-    if (!isFolder(base)) folders.add(nearestFolder(dirname(base)));
-    else for (const folder of foldersFrom(base)) folders.add(folder);
+    const basePath = existsSync(path) || !isGlob(input) ? path : resolve(cwd, parseGlob(toSlashes(input)).base);
+    if (!isFolder(basePath)) folders.add(nearestFolder(dirname(basePath)));
+    else for (const folder of foldersFrom(basePath)) folders.add(folder);
   }
   return [...folders];
 }
@@ -58,20 +59,23 @@ export function findVanished(inputs: readonly string[], cwd: string, found: read
 
 /** Whether the inputs would include a definition if it existed. */
 export function includesPath(inputs: readonly string[], cwd: string, path: string): boolean {
-  const includes = (input: string): boolean => {
-    const whole = resolve(cwd, input);
-    if (whole === resolve(path)) return true;
-    const glob = isGlob(input) && !existsSync(whole) ? parseGlob(toSlashes(input)) : undefined;
-    const base = glob === undefined ? whole : resolve(cwd, glob.base);
-    const below = toSlashes(relative(base, path)).split('/');
-    if (below[0] === '..' || isAbsolute(below.join('/'))) return false;
-    if (below.slice(0, -1).some(isSkipped)) return false;
+  const inputIncludesPath = (input: string): boolean => {
+    const absoluteInput = resolve(cwd, input);
+    if (absoluteInput === resolve(path)) return true;
+    const glob = isGlob(input) && !existsSync(absoluteInput) ? parseGlob(toSlashes(input)) : undefined;
+    const basePath = glob === undefined ? absoluteInput : resolve(cwd, glob.base);
+    const relativeSegments = toSlashes(relative(basePath, path)).split('/');
+    if (relativeSegments[0] === '..' || isAbsolute(relativeSegments.join('/'))) return false;
+    if (relativeSegments.slice(0, -1).some(isSkipped)) return false;
     // The pattern may match the file itself, or any folder that contains the file.
-    return glob === undefined || below.some((_, index) => glob.matches(below.slice(0, index + 1).join('/')));
+    return (
+      glob === undefined ||
+      relativeSegments.some((_, index) => glob.matches(relativeSegments.slice(0, index + 1).join('/')))
+    );
   };
   return (
-    inputs.some((input) => !input.startsWith('!') && includes(input)) &&
-    !inputs.some((input) => input.startsWith('!') && includes(input.slice(1)))
+    inputs.some((input) => !input.startsWith('!') && inputIncludesPath(input)) &&
+    !inputs.some((input) => input.startsWith('!') && inputIncludesPath(input.slice(1)))
   );
 }
 
@@ -81,12 +85,12 @@ function definitionsOf(input: string, cwd: string): readonly string[] {
   if (existsSync(path)) return [path];
   if (!isGlob(input)) throw new RpcError('NOT_FOUND', `input '${input}' does not exist`);
   const glob = parseGlob(toSlashes(input));
-  const base = resolve(cwd, glob.base);
-  const isMatch = (found: string): boolean => glob.matches(toSlashes(relative(base, found)));
-  const matching = foldersFrom(base).flatMap((folder) =>
-    folder !== base && isMatch(folder) ? definitionsBelow(folder) : definitionsIn(folder).filter(isMatch),
+  const baseFolder = resolve(cwd, glob.base);
+  const isMatch = (found: string): boolean => glob.matches(toSlashes(relative(baseFolder, found)));
+  const matchingPaths = foldersFrom(baseFolder).flatMap((folder) =>
+    folder !== baseFolder && isMatch(folder) ? definitionsBelow(folder) : definitionsIn(folder).filter(isMatch),
   );
-  return [...new Set(matching)].sort();
+  return [...new Set(matchingPaths)].sort();
 }
 
 function definitionsBelow(folder: string): readonly string[] {
@@ -106,10 +110,10 @@ function definitionsIn(folder: string): readonly string[] {
  */
 export function foldersFrom(folder: string): readonly string[] {
   if (!isFolder(folder)) return [];
-  const below = readdirSync(folder, { withFileTypes: true })
+  const subfolders = readdirSync(folder, { withFileTypes: true })
     .filter((entry) => entry.isDirectory() && !isSkipped(entry.name))
     .map((entry) => join(folder, entry.name));
-  return [folder, ...below.flatMap(foldersFrom)];
+  return [folder, ...subfolders.flatMap(foldersFrom)];
 }
 
 function isSkipped(folder: string): boolean {
@@ -157,26 +161,28 @@ export function isGlob(text: string): boolean {
  * character.
  */
 export function parseGlob(pattern: string): Glob {
-  const parts = pattern.split('/');
-  const firstWildcardIndex = parts.findIndex(isGlob);
-  const fixedSegmentCount = firstWildcardIndex === -1 ? parts.length - 1 : firstWildcardIndex;
-  const base = parts.slice(0, fixedSegmentCount).join('/');
-  const rest = parts.slice(fixedSegmentCount).join('/');
-  const expressions = expandBraces(rest).map((plain) => new RegExp(`^${toExpression(plain)}$`, 'u'));
+  const segments = pattern.split('/');
+  const firstWildcardIndex = segments.findIndex(isGlob);
+  const fixedSegmentCount = firstWildcardIndex === -1 ? segments.length - 1 : firstWildcardIndex;
+  const baseFolder = segments.slice(0, fixedSegmentCount).join('/');
+  const wildcardPattern = segments.slice(fixedSegmentCount).join('/');
+  const globRegExps = expandBraces(wildcardPattern).map((plain) => new RegExp(`^${globToRegExpSource(plain)}$`, 'u'));
   return {
-    base: fixedSegmentCount === 0 ? '.' : base || '/',
-    matches: (path) => expressions.some((expression) => expression.test(path)),
+    base: fixedSegmentCount === 0 ? '.' : baseFolder || '/',
+    matches: (path) => globRegExps.some((expression) => expression.test(path)),
   };
 }
 
 /** Expands `a{b,c}` to `ab` and `ac`. */
 function expandBraces(pattern: string): string[] {
-  const open = pattern.indexOf('{');
-  const group = open === -1 ? undefined : braceGroup(pattern, open);
+  const openBraceIndex = pattern.indexOf('{');
+  const group = openBraceIndex === -1 ? undefined : braceGroup(pattern, openBraceIndex);
   if (group === undefined) return [pattern];
-  const tails = expandBraces(pattern.slice(group.end + 1));
-  const heads = group.choices.flatMap(expandBraces);
-  return heads.flatMap((head) => tails.map((tail) => pattern.slice(0, open) + head + tail));
+  const expandedSuffixes = expandBraces(pattern.slice(group.end + 1));
+  const expandedAlternatives = group.choices.flatMap(expandBraces);
+  return expandedAlternatives.flatMap((head) =>
+    expandedSuffixes.map((tail) => pattern.slice(0, openBraceIndex) + head + tail),
+  );
 }
 
 /** Returns the alternatives of the brace group that begins at `open`, and the index of its `}`. */
@@ -184,29 +190,32 @@ function braceGroup(
   pattern: string,
   open: number,
 ): { readonly choices: readonly string[]; readonly end: number } | undefined {
-  const choices: string[] = [];
-  let depth = 0;
-  let start = open + 1;
+  const alternatives: string[] = [];
+  let braceDepth = 0;
+  let alternativeStart = open + 1;
   for (let i = open; i < pattern.length; i++) {
     const character = pattern[i];
-    if (character === '{') depth++;
-    else if (character === '}') depth--;
-    if (depth === 0 || (depth === 1 && character === ',')) {
-      choices.push(pattern.slice(start, i));
-      start = i + 1;
+    if (character === '{') braceDepth++;
+    else if (character === '}') braceDepth--;
+    if (braceDepth === 0 || (braceDepth === 1 && character === ',')) {
+      alternatives.push(pattern.slice(alternativeStart, i));
+      alternativeStart = i + 1;
     }
-    if (depth === 0) return { choices, end: i };
+    if (braceDepth === 0) return { choices: alternatives, end: i };
   }
   return undefined;
 }
 
-function toExpression(pattern: string): string {
-  const parts = pattern.split('/');
-  const last = parts.length - 1;
-  return parts
+function globToRegExpSource(pattern: string): string {
+  const segments = pattern.split('/');
+  const lastSegmentIndex = segments.length - 1;
+  return segments
     .map((part, index) => {
-      if (part === '**') return index === last ? `(?:${NAME}/)*${NAME}` : `(?:${NAME}/)*`;
-      return partExpression(part) + (index === last ? '' : '/');
+      if (part === '**')
+        return index === lastSegmentIndex
+          ? `(?:${VISIBLE_NAME_PATTERN}/)*${VISIBLE_NAME_PATTERN}`
+          : `(?:${VISIBLE_NAME_PATTERN}/)*`;
+      return segmentToRegExpSource(part) + (index === lastSegmentIndex ? '' : '/');
     })
     .join('');
 }
@@ -215,15 +224,15 @@ function toExpression(pattern: string): string {
  * Converts one path segment of a glob to a regular expression. A leading wildcard does not match a
  * dot.
  */
-function partExpression(part: string): string {
-  const body = part.replace(/\*+|\?|[\\^$.|+()[\]{}]/gu, (found) => {
+function segmentToRegExpSource(part: string): string {
+  const regExpSource = part.replace(/\*+|\?|[\\^$.|+()[\]{}]/gu, (found) => {
     if (found.startsWith('*')) return '[^/]*';
     return found === '?' ? '[^/]' : `\\${found}`;
   });
-  return /^[*?]/u.test(part) ? `(?!\\.)${body}` : body;
+  return /^[*?]/u.test(part) ? `(?!\\.)${regExpSource}` : regExpSource;
 }
 
-const NAME = '(?!\\.)[^/]+';
+const VISIBLE_NAME_PATTERN = '(?!\\.)[^/]+';
 
 /** Converts the platform's path separators to forward slashes. */
 export function toSlashes(path: string): string {

@@ -11,10 +11,10 @@ import { nearestFile, parseConfig, type Tsconfig, tsconfigFor, withConfigDir } f
  * one.
  */
 export function createModuleFinder(): (file: string, specifier: string) => string | undefined {
-  const base = new ResolverFactory({});
+  const baseResolver = new ResolverFactory({});
   const importers = new Map<string, Importer>();
   return (file, specifier) => {
-    const importer = importers.get(file) ?? toImporter(file, base);
+    const importer = importers.get(file) ?? toImporter(file, baseResolver);
     importers.set(file, importer);
     for (const candidate of candidatesFor(specifier, importer)) {
       for (const resolver of importer.resolvers) {
@@ -57,20 +57,26 @@ function toImporter(file: string, base: ResolverFactory): Importer {
   const manifestPath = nearestFile(folder, 'package.json');
   const manifest = (manifestPath && parseConfig(manifestPath)) || {};
   const options = tsconfig?.options ?? {};
-  const module = String(options.module).toLowerCase();
-  const resolution = String(options.moduleResolution ?? (module === 'preserve' ? 'bundler' : module)).toLowerCase();
+  const moduleKind = String(options.module).toLowerCase();
+  const resolution = String(
+    options.moduleResolution ?? (moduleKind === 'preserve' ? 'bundler' : moduleKind),
+  ).toLowerCase();
   const isByPackage = /^node(?:next|1[6-9]|[2-9]\d)$/u.test(resolution);
   const isCommonJs =
     file.endsWith('.cts') ||
-    (!file.endsWith('.mts') && (isByPackage ? manifest.type !== 'module' : module === 'commonjs'));
-  const common = ['types', ...strings(options.customConditions)];
-  const conditions = [...common, isCommonJs ? 'require' : 'import', ...(resolution === 'bundler' ? [] : ['node'])];
+    (!file.endsWith('.mts') && (isByPackage ? manifest.type !== 'module' : moduleKind === 'commonjs'));
+  const commonConditions = ['types', ...toStringList(options.customConditions)];
+  const conditions = [
+    ...commonConditions,
+    isCommonJs ? 'require' : 'import',
+    ...(resolution === 'bundler' ? [] : ['node']),
+  ];
   const resolvers = [
     base.cloneWithOptions({ tsconfig: 'auto', conditionNames: conditions }),
     // The fallbacks ignore tsconfig.json, so that packages are found even if that file cannot be
     // read, for example because the configuration that it extends is not installed.
     base.cloneWithOptions({ conditionNames: conditions }),
-    base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
+    base.cloneWithOptions({ conditionNames: [...commonConditions, 'import', 'require', 'node'] }),
   ];
   const isNode10 = resolution === 'node10' || resolution === 'node';
   return {
@@ -101,7 +107,7 @@ function candidatesFor(specifier: string, importer: Importer): readonly string[]
   const mayBeNode10 = moduleResolution === undefined && String(module).toLowerCase() === 'commonjs';
   return [
     ...aliases,
-    ...ownSources(specifier, importer, tsconfig),
+    ...ownPackageSources(specifier, importer, tsconfig),
     specifier,
     ...(mayBeNode10 ? inNodeModules(specifier, folder) : []),
   ];
@@ -109,9 +115,11 @@ function candidatesFor(specifier: string, importer: Importer): readonly string[]
 
 /** If a path is inside one of the `rootDirs`, returns the corresponding path in each of them. */
 function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
-  const roots = strings(options.rootDirs);
-  const [own] = roots.filter((root) => isInside(path, root)).sort((a, b) => b.length - a.length);
-  return own === undefined ? [] : roots.map((root) => join(root, relative(own, path), path.endsWith(sep) ? sep : ''));
+  const rootDirs = toStringList(options.rootDirs);
+  const [containingRoot] = rootDirs.filter((root) => isInside(path, root)).sort((a, b) => b.length - a.length);
+  return containingRoot === undefined
+    ? []
+    : rootDirs.map((root) => join(root, relative(containingRoot, path), path.endsWith(sep) ? sep : ''));
 }
 
 /**
@@ -119,10 +127,10 @@ function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
  * options too, but it cannot read every tsconfig.json that TypeScript can.
  */
 function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly string[] {
-  const [baseUrl] = strings(options.baseUrl);
+  const [baseUrl] = toStringList(options.baseUrl);
   const match = matchPattern(options.paths, specifier);
   if (match === undefined) return baseUrl === undefined ? [] : [join(baseUrl, specifier)];
-  return strings(match.value).map((target) =>
+  return toStringList(match.value).map((target) =>
     resolve(baseUrl ?? String(options.pathsBase), match.fill(withConfigDir(target, folder))),
   );
 }
@@ -139,7 +147,7 @@ function inNodeModules(specifier: string, folder: string): readonly string[] {
  * Resolves a specifier through the `imports` or `exports` of the importer's own package. If a
  * target is a build output, its source file comes first, because the last build may be out of date.
  */
-function ownSources(
+function ownPackageSources(
   specifier: string,
   { manifest, packageFolder, conditions, exists }: Importer,
   { folder, options }: Tsconfig,
@@ -147,15 +155,15 @@ function ownSources(
   if (!isInside(folder, packageFolder)) return [];
   const match = matchOwnPackage(specifier, manifest);
   if (match === undefined) return [];
-  const [rootDir = folder] = strings(options.rootDir);
-  const outputs = strings([options.declarationDir, options.outDir]);
+  const [rootDir = folder] = toStringList(options.rootDir);
+  const outputFolders = toStringList([options.declarationDir, options.outDir]);
   return targetsOf(match.value, conditions).flatMap((target) => {
     if (!target.startsWith('./')) return [match.fill(target)];
     const path = resolve(packageFolder, match.fill(target));
-    const mirrored = outputs
+    const mirroredSourcePaths = outputFolders
       .filter((output) => isInside(path, output))
       .map((output) => join(rootDir, relative(output, path)));
-    return [...mirrored.flatMap(sourcesOf).filter(exists), path];
+    return [...mirroredSourcePaths.flatMap(sourcesOf).filter(exists), path];
   });
 }
 
@@ -175,15 +183,16 @@ function matchOwnPackage(
  */
 function targetsOf(value: unknown, conditions: readonly string[]): readonly string[] {
   if (typeof value === 'string') return [value];
-  const holds = (key: string): boolean => Array.isArray(value) || key === 'default' || conditions.includes(key);
-  return entriesOf(value).flatMap(([key, inner]) => (holds(key) ? targetsOf(inner, conditions) : []));
+  const isActiveCondition = (key: string): boolean =>
+    Array.isArray(value) || key === 'default' || conditions.includes(key);
+  return entriesOf(value).flatMap(([key, inner]) => (isActiveCondition(key) ? targetsOf(inner, conditions) : []));
 }
 
 function sourcesOf(built: string): readonly string[] {
-  const [, stem, ofScript, ofDeclaration] = /^(.*)\.(?:([cm]?)js|d\.([cm]?)ts)$/su.exec(built) ?? [];
+  const [, stem, scriptModulePrefix, typesModulePrefix] = /^(.*)\.(?:([cm]?)js|d\.([cm]?)ts)$/su.exec(built) ?? [];
   if (stem === undefined) return [];
-  const kind = ofScript ?? ofDeclaration;
-  return kind ? [`${stem}.${kind}ts`] : [`${stem}.tsx`, `${stem}.ts`];
+  const modulePrefix = scriptModulePrefix ?? typesModulePrefix;
+  return modulePrefix ? [`${stem}.${modulePrefix}ts`] : [`${stem}.tsx`, `${stem}.ts`];
 }
 
 interface PatternMatch {
@@ -198,8 +207,8 @@ interface PatternMatch {
  */
 function matchPattern(table: unknown, name: string): PatternMatch | undefined {
   const entries = entriesOf(table);
-  const exact = entries.find(([key]) => key === name);
-  if (exact !== undefined) return { value: exact[1], fill: (target) => target };
+  const exactEntry = entries.find(([key]) => key === name);
+  if (exactEntry !== undefined) return { value: exactEntry[1], fill: (target) => target };
   for (const [key, value] of entries.sort(([a], [b]) => b.indexOf('*') - a.indexOf('*') || b.length - a.length)) {
     const [prefix = '', suffix] = key.split('*');
     if (suffix === undefined || name.length < key.length - 1 || !name.startsWith(prefix) || !name.endsWith(suffix))
@@ -213,11 +222,11 @@ function entriesOf(value: unknown): [string, unknown][] {
   return typeof value === 'object' && value !== null ? Object.entries(value) : [];
 }
 
-function strings(value: unknown): readonly string[] {
+function toStringList(value: unknown): readonly string[] {
   return [value].flat().filter((item) => typeof item === 'string');
 }
 
 function isInside(path: string, folder: string): boolean {
-  const below = relative(folder, path);
-  return below.split(sep)[0] !== '..' && !isAbsolute(below);
+  const relativePath = relative(folder, path);
+  return relativePath.split(sep)[0] !== '..' && !isAbsolute(relativePath);
 }

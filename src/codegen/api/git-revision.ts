@@ -18,8 +18,8 @@ export interface Revision {
 
 /** Opens a revision of the git repository that contains `cwd`. */
 export function openRevision(cwd: string, revision: string): Revision {
-  const prefix = git(cwd, ['rev-parse', '--show-prefix']);
-  if (prefix === undefined)
+  const repoPathPrefix = runGit(cwd, ['rev-parse', '--show-prefix']);
+  if (repoPathPrefix === undefined)
     throw new RpcError(
       'FAILED_PRECONDITION',
       `'${cwd}' is not in a git repository: compare with the lock file instead`,
@@ -27,25 +27,28 @@ export function openRevision(cwd: string, revision: string): Revision {
   // Git would interpret a revision that begins with a dash as an option, so it is refused.
   const commit = revision.startsWith('-')
     ? ''
-    : git(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
+    : runGit(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
   if (!commit) throw new RpcError('NOT_FOUND', `unknown git revision '${revision}': name a branch, a tag or a commit`);
-  const texts = new Map<string, string | undefined>();
-  const read = (path: string): string | undefined => {
-    const inside = posix.join(prefix.trim(), toSlashes(relative(cwd, path)));
-    if (!texts.has(inside))
-      texts.set(inside, inside.startsWith('../') ? undefined : git(cwd, ['show', `${commit}:${inside}`]));
-    const text = texts.get(inside);
-    return text === undefined ? undefined : toPlainText(text);
+  const textsByPath = new Map<string, string | undefined>();
+  const readAtRevision = (path: string): string | undefined => {
+    const pathInRepo = posix.join(repoPathPrefix.trim(), toSlashes(relative(cwd, path)));
+    if (!textsByPath.has(pathInRepo))
+      textsByPath.set(
+        pathInRepo,
+        pathInRepo.startsWith('../') ? undefined : runGit(cwd, ['show', `${commit}:${pathInRepo}`]),
+      );
+    const fileText = textsByPath.get(pathInRepo);
+    return fileText === undefined ? undefined : toPlainText(fileText);
   };
-  const listed = git(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts']);
-  if (listed === undefined)
+  const lsFilesOutput = runGit(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts']);
+  if (lsFilesOutput === undefined)
     throw new RpcError('FAILED_PRECONDITION', `git cannot list the files of '${revision}': check 'git status'`);
-  const definitions = listed.split('\0').flatMap((path) => (path === '' ? [] : [toSlashes(resolve(cwd, path))]));
-  return { name: revision, definitions, read };
+  const definitions = lsFilesOutput.split('\0').flatMap((path) => (path === '' ? [] : [toSlashes(resolve(cwd, path))]));
+  return { name: revision, definitions, read: readAtRevision };
 }
 
 /** Runs git, and returns its standard output, or `undefined` if it exits with an error. */
-function git(cwd: string, args: readonly string[]): string | undefined {
+function runGit(cwd: string, args: readonly string[]): string | undefined {
   try {
     return execFileSync('git', args, {
       cwd,

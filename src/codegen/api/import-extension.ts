@@ -11,9 +11,9 @@ export function importExtensionFor(folder: string): ImportExtension {
   const options = tsconfigFor(folder)?.options;
   if (options === undefined) return 'js';
   if (options.allowImportingTsExtensions === true || options.rewriteRelativeImportExtensions === true) return 'ts';
-  const module = String(options.module).toLowerCase();
-  const byModule = module === 'preserve' ? 'bundler' : module === 'commonjs' ? 'node10' : '';
-  return ['bundler', 'node10', 'node'].includes(String(options.moduleResolution ?? byModule).toLowerCase())
+  const moduleKind = String(options.module).toLowerCase();
+  const impliedResolution = moduleKind === 'preserve' ? 'bundler' : moduleKind === 'commonjs' ? 'node10' : '';
+  return ['bundler', 'node10', 'node'].includes(String(options.moduleResolution ?? impliedResolution).toLowerCase())
     ? 'none'
     : 'js';
 }

@@ -35,7 +35,7 @@ interface CompilerSources extends FileSetOptions {
 /** Creates one compiler program for each combination of tsconfig.json and installed TypeScript. */
 class ProjectCompilers implements Compilers {
   readonly #sources: CompilerSources;
-  readonly #opened = new Map<string, Compiler | TypeRefusal>();
+  readonly #compilersByProject = new Map<string, Compiler | TypeRefusal>();
   readonly #processes: Native.API[] = [];
 
   constructor(sources: CompilerSources) {
@@ -44,8 +44,8 @@ class ProjectCompilers implements Compilers {
 
   open(definition: string): Compiler | TypeRefusal {
     const key = projectKey(definition);
-    const compiler = this.#opened.get(key) ?? this.#open(definition, key);
-    this.#opened.set(key, compiler);
+    const compiler = this.#compilersByProject.get(key) ?? this.#openCompiler(definition, key);
+    this.#compilersByProject.set(key, compiler);
     return compiler;
   }
 
@@ -54,28 +54,28 @@ class ProjectCompilers implements Compilers {
   }
 
   close(): void {
-    for (const child of this.#processes.splice(0)) {
+    for (const compilerProcess of this.#processes.splice(0)) {
       try {
-        child.close();
+        compilerProcess.close();
       } catch {
         // The compiler's process has already died. If that affected a type, it was reported then.
       }
     }
   }
 
-  #open(definition: string, key: string): Compiler | TypeRefusal {
-    const manifest = findTypeScript(definition);
-    if (manifest === undefined) return { message: 'the project has no TypeScript', hint: INSTALL_HINT };
-    const version = String(parseConfig(manifest)?.version);
+  #openCompiler(definition: string, key: string): Compiler | TypeRefusal {
+    const manifestPath = findTypeScript(definition);
+    if (manifestPath === undefined) return { message: 'the project has no TypeScript', hint: INSTALL_HINT };
+    const version = String(parseConfig(manifestPath)?.version);
     const [major = 0, minor = 0] = version.split('.').map(Number);
     if (!(major >= 5) || (major === 7 && minor === 0))
       return { message: `the generator cannot use the project's TypeScript ${version}`, hint: INSTALL_HINT };
     const inputs = this.#sources.inputs.filter((input) => projectKey(input) === key);
     const project = toProject(definition, { ...this.#sources, inputs });
     if (major < 7) return openInProcessCompiler(project);
-    const child = startNative(project);
-    this.#processes.push(child);
-    return openNative(child, project);
+    const compilerProcess = startNativeCompiler(project);
+    this.#processes.push(compilerProcess);
+    return openNativeCompiler(compilerProcess, project);
   }
 }
 
@@ -120,7 +120,7 @@ function toProject(definition: string, { inputs, readFile }: FileSetOptions): Pr
  * by the definitions that it does not include. All files are needed, because the imports of any
  * file may declare globals or augment a module, and so change a type.
  */
-function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
+function rootFilesOf({ inputs }: Project, files: readonly string[]): string[] {
   return [...new Set([...files, ...inputs])];
 }
 
@@ -128,30 +128,31 @@ function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
 function openInProcessCompiler(project: Project): Compiler | TypeRefusal {
   const { require, config, folder, readFile } = project;
   const api: typeof Classic = require('typescript');
-  const textOf = ({ messageText }: Classic.Diagnostic): string => api.flattenDiagnosticMessageText(messageText, ' ');
+  const diagnosticText = ({ messageText }: Classic.Diagnostic): string =>
+    api.flattenDiagnosticMessageText(messageText, ' ');
   const { options, fileNames, errors } = api.parseJsonConfigFileContent(config, api.sys, folder);
   const error = errors.find(isUnreadableConfig);
-  if (error !== undefined) return badConfig(textOf(error));
+  if (error !== undefined) return badConfigRefusal(diagnosticText(error));
   const host: Classic.CompilerHost = {
     ...api.createCompilerHost(options),
     getCurrentDirectory: () => folder,
     fileExists: (path) => (isOwnSource(path) ? readFile(path) !== undefined : api.sys.fileExists(path)),
     getSourceFile: (path, version) => {
-      const text = SOURCE.test(path) ? readFile(path) : api.sys.readFile(path);
-      return text === undefined ? undefined : api.createSourceFile(path, text, version);
+      const fileText = TS_SOURCE_PATTERN.test(path) ? readFile(path) : api.sys.readFile(path);
+      return fileText === undefined ? undefined : api.createSourceFile(path, fileText, version);
     },
   };
-  const program = api.createProgram(rootsOf(project, fileNames), options, host);
+  const program = api.createProgram(rootFilesOf(project, fileNames), options, host);
   const checker = program.getTypeChecker();
-  const nameOf = createFileNames(program.getSourceFiles().map(({ fileName }) => fileName));
+  const compilerFileNameOf = createFileNames(program.getSourceFiles().map(({ fileName }) => fileName));
   return {
     api,
     checker,
-    fileOf: (path) => program.getSourceFile(nameOf(path)),
+    fileOf: (path) => program.getSourceFile(compilerFileNameOf(path)),
     errorsOf: (file: Classic.SourceFile) =>
       program.getSemanticDiagnostics(file).map((one) => {
         const { code, start = 0, length = 0 } = one;
-        return { code, text: textOf(one), start, end: start + length };
+        return { code, text: diagnosticText(one), start, end: start + length };
       }),
     partsOf: (type: Classic.UnionType) => type.types,
     elementFlagsOf: (tuple: Classic.TupleTypeReference) => tuple.target.elementFlags,
@@ -163,11 +164,11 @@ function openInProcessCompiler(project: Project): Compiler | TypeRefusal {
 }
 
 /** Starts the child process in which TypeScript 7.1 and later run. */
-function startNative({ require, folder, readFile }: Project): Native.API {
+function startNativeCompiler({ require, folder, readFile }: Project): Native.API {
   const { API }: typeof Native = require('typescript/sync');
   const { serverFS }: typeof NativeFs = require('typescript/fs');
   const fs: NativeFs.FileSystemCallbacks = {
-    readFile: (path) => (SOURCE.test(path) ? readFile(path) : serverFS.useOS),
+    readFile: (path) => (TS_SOURCE_PATTERN.test(path) ? readFile(path) : serverFS.useOS),
     fileExists: (path) => (isOwnSource(path) ? readFile(path) !== undefined : serverFS.useOS),
     directoryExists: serverFS.useOS,
     getAccessibleEntries: serverFS.useOS,
@@ -179,27 +180,28 @@ function startNative({ require, folder, readFile }: Project): Native.API {
   return new API({ cwd: folder, fs });
 }
 
-function openNative(child: Native.API, project: Project): Compiler | TypeRefusal {
+function openNativeCompiler(child: Native.API, project: Project): Compiler | TypeRefusal {
   const { require, config, folder } = project;
   const api: typeof NativeAst & typeof Native = { ...require('typescript/ast'), ...require('typescript/sync') };
   const { options, fileNames, errors } = child.parseJsonConfigFileContent(config, { configDirectory: folder });
   const error = errors.find(isUnreadableConfig);
-  if (error !== undefined) return badConfig(error.text);
-  const program = child.createProgram(rootsOf(project, fileNames), options);
-  const opened = program.getProject();
-  const { checker } = opened;
-  const nameOf = createFileNames(program.getSourceFileNames());
+  if (error !== undefined) return badConfigRefusal(error.text);
+  const program = child.createProgram(rootFilesOf(project, fileNames), options);
+  const nativeProject = program.getProject();
+  const { checker } = nativeProject;
+  const compilerFileNameOf = createFileNames(program.getSourceFileNames());
   return {
     api,
     checker,
-    fileOf: (path) => program.getSourceFile(nameOf(path)),
+    fileOf: (path) => program.getSourceFile(compilerFileNameOf(path)),
     errorsOf: (file: NativeAst.SourceFile) =>
       program.getSemanticDiagnostics(file.fileName).map((one) => ({ ...one, start: one.pos })),
     partsOf: (type: Native.UnionType) => type.getTypes(),
     elementFlagsOf: (tuple: Native.TupleType) => tuple.getTarget().elementFlags,
     indexSignaturesOf: (type: Native.Type) => checker.getIndexInfosOfType(type),
     typesOf: (symbols: readonly Native.Symbol[]) => (symbols.length === 0 ? [] : checker.getTypeOfSymbol(symbols)),
-    declarationsOf: (symbol: Native.Symbol) => symbol.declarations.flatMap((handle) => handle.resolve(opened) ?? []),
+    declarationsOf: (symbol: Native.Symbol) =>
+      symbol.declarations.flatMap((handle) => handle.resolve(nativeProject) ?? []),
   };
 }
 
@@ -208,18 +210,18 @@ function openNative(child: Native.API, project: Project): Compiler | TypeRefusal
  * file. The two can differ if the path goes through a symbolic link.
  */
 function createFileNames(names: readonly string[]): (path: string) => string {
-  const real = (path: string): string => (existsSync(path) ? realpathSync.native(path) : path);
-  const known = new Set(names);
+  const realPathOf = (path: string): string => (existsSync(path) ? realpathSync.native(path) : path);
+  const knownFileNames = new Set(names);
   let byRealPath: ReadonlyMap<string, string> | undefined;
   return (path) => {
-    if (known.has(path)) return path;
-    byRealPath ??= new Map(names.map((name) => [real(name), name]));
-    return byRealPath.get(real(path)) ?? path;
+    if (knownFileNames.has(path)) return path;
+    byRealPath ??= new Map(names.map((name) => [realPathOf(name), name]));
+    return byRealPath.get(realPathOf(path)) ?? path;
   };
 }
 
 function isOwnSource(path: string): boolean {
-  return SOURCE.test(path) && !path.includes('/node_modules/');
+  return TS_SOURCE_PATTERN.test(path) && !path.includes('/node_modules/');
 }
 
 /**
@@ -230,14 +232,14 @@ function isUnreadableConfig({ code }: { readonly code: number }): boolean {
   return code < 2000 || code === 5083 || code === 6053;
 }
 
-function badConfig(text: string): TypeRefusal {
+function badConfigRefusal(text: string): TypeRefusal {
   return {
     message: `TypeScript cannot read the project's tsconfig.json: ${text}`,
     hint: "fix the error that 'npx tsc --noEmit' shows",
   };
 }
 
-const SOURCE = /\.[cm]?tsx?$/u;
+const TS_SOURCE_PATTERN = /\.[cm]?tsx?$/u;
 const INSTALL_HINT = "run 'npm install -D typescript@latest'; versions 5, 6, and 7.1 or later work";
 const DEFAULT_OPTIONS = { target: 'esnext', module: 'esnext', moduleResolution: 'bundler', strict: true };
 

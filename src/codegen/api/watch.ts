@@ -75,7 +75,7 @@ class DefinitionWatch {
   #changeCountAtRunStart = 0;
   #resolveWait: () => void = () => undefined;
   #inputFolders: readonly string[] = [];
-  #sources: ReadonlySet<string> = new Set();
+  #sourcePaths: ReadonlySet<string> = new Set();
   #lastOutcome = '';
 
   constructor(options: WatchOptions) {
@@ -99,18 +99,18 @@ class DefinitionWatch {
     const { options } = this.#options;
     try {
       // Folders are watched before their files are read, so that no change is missed.
-      this.#watch(this.#inputFolders);
+      this.#watchFolders(this.#inputFolders);
       const settings = typeof options === 'function' ? await options() : options;
       const cwd = resolve(settings.cwd ?? process.cwd());
       this.#inputFolders = inputFolders([settings.input].flat(), cwd);
-      this.#watch(this.#inputFolders);
+      this.#watchFolders(this.#inputFolders);
       const result = await generate({ ...settings, cwd, check: false });
       // A run with errors may have stopped before it read all imports, and a missing import may
       // reappear. So the sources of earlier runs stay watched.
-      const kept = result.diagnostics.length > 0 ? this.#sources : [];
-      this.#sources = new Set([...kept, ...result.sources.map((path) => resolve(cwd, path))]);
-      if (this.#watch(this.#inputFolders)) this.#recordChange();
-      this.#report(result);
+      const keptSourcePaths = result.diagnostics.length > 0 ? this.#sourcePaths : [];
+      this.#sourcePaths = new Set([...keptSourcePaths, ...result.sources.map((path) => resolve(cwd, path))]);
+      if (this.#watchFolders(this.#inputFolders)) this.#recordChange();
+      this.#reportResult(result);
     } catch (error) {
       this.#reportError(RpcError.from(error));
     }
@@ -131,9 +131,9 @@ class DefinitionWatch {
       });
     }
     for (let waitedMs = 0; waitedMs < MAX_WAIT_MS && !signal.aborted; waitedMs += DEBOUNCE_MS) {
-      const before = this.#changeCount;
+      const previousChangeCount = this.#changeCount;
       await delay(DEBOUNCE_MS);
-      if (this.#changeCount === before) return;
+      if (this.#changeCount === previousChangeCount) return;
     }
   }
 
@@ -141,10 +141,10 @@ class DefinitionWatch {
    * Watches the input folders, and the folders that contain the last run's sources and the
    * `alsoWatch` files. Returns whether any of them was not watched before.
    */
-  #watch(inputFolders: readonly string[]): boolean {
+  #watchFolders(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
     return this.#watchers.update(
-      new Set([...inputFolders, ...[...this.#sources, ...alsoWatch].map((path) => folderAbove(resolve(path)))]),
+      new Set([...inputFolders, ...[...this.#sourcePaths, ...alsoWatch].map((path) => folderAbove(resolve(path)))]),
     );
   }
 
@@ -156,7 +156,7 @@ class DefinitionWatch {
     const { alsoWatch = [] } = this.#options;
     if (
       path.endsWith('.ts') ||
-      this.#sources.has(path) ||
+      this.#sourcePaths.has(path) ||
       this.#watchers.has(path) ||
       alsoWatch.some((other) => resolve(other) === path)
     )
@@ -171,7 +171,7 @@ class DefinitionWatch {
 
   readonly #onAbort = (): void => this.#resolveWait();
 
-  #report(result: GenerateResult): void {
+  #reportResult(result: GenerateResult): void {
     const { written, removed, diagnostics, warnings, orphaned } = result;
     const outcome = JSON.stringify([diagnostics, warnings, orphaned]);
     if (outcome === this.#lastOutcome && written.length === 0 && removed.length === 0) return;
@@ -241,9 +241,9 @@ class FolderWatchers {
     for (const folder of this.#watchers.keys()) {
       if (!folders.has(folder)) this.#unwatch(folder);
     }
-    let added = false;
-    for (const folder of folders) added = this.#watch(folder) || added;
-    return added;
+    let hasAddedWatcher = false;
+    for (const folder of folders) hasAddedWatcher = this.#watch(folder) || hasAddedWatcher;
+    return hasAddedWatcher;
   }
 
   close(): void {
@@ -267,8 +267,8 @@ class FolderWatchers {
       this.#watchers.set(folder, { watcher, inode });
       return true;
     } catch (cause) {
-      const why = cause instanceof Error ? cause.message : String(cause);
-      const message = `cannot watch '${folder}': ${why}; watch fewer folders, or raise the system's limit`;
+      const causeMessage = cause instanceof Error ? cause.message : String(cause);
+      const message = `cannot watch '${folder}': ${causeMessage}; watch fewer folders, or raise the system's limit`;
       this.#listener.onError(new RpcError('RESOURCE_EXHAUSTED', message, { cause }));
       return false;
     }
@@ -277,9 +277,9 @@ class FolderWatchers {
   #onEvent(folder: string, kind: string, name: string | null): void {
     // A rename event with the folder's own name means that the folder was deleted. Drop its watcher
     // now, because a new folder could reuse the inode and would then seem to be watched already.
-    const isGone = kind === 'rename' && name === basename(folder);
-    if (isGone) this.#unwatch(folder);
-    this.#listener.onChange(isGone || name === null ? undefined : join(folder, name));
+    const isFolderGone = kind === 'rename' && name === basename(folder);
+    if (isFolderGone) this.#unwatch(folder);
+    this.#listener.onChange(isFolderGone || name === null ? undefined : join(folder, name));
   }
 
   #unwatch(folder: string): void {

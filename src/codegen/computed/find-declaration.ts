@@ -30,9 +30,16 @@ export function propertyAt(file: DefinitionFile, offset: number): DeclaredProper
   if (node?.key.start !== offset) return undefined;
   const scope = scopeOf(file, nodes);
   const annotation = scope && node.type !== 'Property' ? node.typeAnnotation?.typeAnnotation : undefined;
-  const text = annotation === undefined ? '' : file.source.text.slice(annotation.start, annotation.end);
+  const annotationText = annotation === undefined ? '' : file.source.text.slice(annotation.start, annotation.end);
   const { lines: doc, tags } = docCommentBefore(file, node.start);
-  return { node, scope: scope ?? file.scope, annotation, text, doc, limits: tags.filter(({ name }) => isLimit(name)) };
+  return {
+    node,
+    scope: scope ?? file.scope,
+    annotation,
+    text: annotationText,
+    doc,
+    limits: tags.filter(({ name }) => isLimit(name)),
+  };
 }
 
 /** Returns the enum whose declaration contains an offset. */
@@ -67,12 +74,12 @@ export function childrenOf(node: Node): readonly Node[] {
 
 /** The nodes that contain an offset, the outermost first. */
 export function nodesAround(file: DefinitionFile, offset: number): readonly Node[] {
-  const contains = ({ start, end }: Node): boolean => start <= offset && offset < end;
+  const containsOffset = ({ start, end }: Node): boolean => start <= offset && offset < end;
   const nodes: Node[] = [];
-  for (let node: Node | undefined = file.statements.find(contains); node !== undefined; ) {
+  for (let node: Node | undefined = file.statements.find(containsOffset); node !== undefined; ) {
     nodes.push(node);
     const children: readonly Node[] = node.type === 'TSModuleBlock' ? node.body : childrenOf(node);
-    node = children.find(contains);
+    node = children.find(containsOffset);
   }
   return nodes;
 }

@@ -3,7 +3,7 @@ import { withLimits } from '../lower/lower-limits.ts';
 import { optionality } from '../lower/lower-object.ts';
 import { templateOf } from '../lower/lower-template.ts';
 import type { TypeAt, TypeLowering, TypePlace } from '../lower/lower-type.ts';
-import { describedUnion, UNDEFINED, unionOf } from '../lower/lower-union.ts';
+import { describedUnion, UNDEFINED_TYPE, unionOf } from '../lower/lower-union.ts';
 import type { TypeRefusal } from '../lower/refusals.ts';
 import { isObjectType, type ObjectType, objectBody, type Selection } from '../lower/shapes.ts';
 import { type Field, type ShapeBody, scalar, type TypeModel, unwrapAlias } from '../model.ts';
@@ -12,9 +12,9 @@ import type { PathStep, Provenance } from './provenance.ts';
 import { nameOf, type Site, userRangeOf } from './sites.ts';
 import {
   isNever,
-  MAX_NODES,
+  MAX_TYPE_NODES,
   type PropertyNode,
-  TOO_LARGE,
+  TOO_LARGE_NODE,
   type TypeGraph,
   type TypeNode,
   type UnsendableNode,
@@ -45,7 +45,7 @@ export function cannotBeSent(path: string, { reason, hint }: UnsendableNode): Ty
 }
 
 /** The position of a node within the evaluated type. */
-interface Position {
+interface LoweringPosition {
   readonly place: TypePlace;
   readonly path: readonly PathStep[];
   /**
@@ -70,7 +70,7 @@ class EvaluatedTypeLowering {
   readonly #graph: TypeGraph;
   readonly #provenance: Provenance;
   readonly #site: Site;
-  #count = 0;
+  #modelCount = 0;
 
   constructor(lowering: TypeLowering, { graph, provenance }: EvaluatedType, site: Site) {
     this.#lowering = lowering;
@@ -80,69 +80,76 @@ class EvaluatedTypeLowering {
   }
 
   lowerRoot(): TypeModel | undefined {
-    const type = this.#lower(this.#graph.root, { place: { ...this.#site.place, isComputed: true }, path: [] });
+    const type = this.#lowerNode(this.#graph.root, { place: { ...this.#site.place, isComputed: true }, path: [] });
     if (type !== undefined) this.#compareWithSources(type, []);
     return type;
   }
 
-  #lower(node: TypeNode, position: Position): TypeModel | undefined {
+  #lowerNode(node: TypeNode, position: LoweringPosition): TypeModel | undefined {
     const graph = this.#graph;
     if (node.kind === 'nullable' || node.kind === 'undefinable' || !graph.contains(node, node))
-      return this.#body(node, position);
+      return this.#lowerBody(node, position);
     const cycle =
       position.cycle && graph.contains(node, position.cycle.entry)
         ? position.cycle
         : { entry: node, types: new Map<number, RecursiveType>() };
-    let type = cycle.types.get(graph.rankOf(node));
-    if (type === undefined) {
-      type = { isRead: false };
-      cycle.types.set(graph.rankOf(node), type);
-      type.target = this.#body(node, { ...position, cycle });
-      type.isRead = true;
-      if (type.placeholder && type.target) type.placeholder.shape.isMixed = !isObjectType(type.target);
+    let recursiveType = cycle.types.get(graph.rankOf(node));
+    if (recursiveType === undefined) {
+      recursiveType = { isRead: false };
+      cycle.types.set(graph.rankOf(node), recursiveType);
+      recursiveType.target = this.#lowerBody(node, { ...position, cycle });
+      recursiveType.isRead = true;
+      if (recursiveType.placeholder && recursiveType.target)
+        recursiveType.placeholder.shape.isMixed = !isObjectType(recursiveType.target);
     }
-    if (type.isRead) return type.target && (type.placeholder ?? type.target);
-    type.placeholder ??= this.#createPlaceholder(type, position);
-    return type.placeholder;
+    if (recursiveType.isRead) return recursiveType.target && (recursiveType.placeholder ?? recursiveType.target);
+    recursiveType.placeholder ??= this.#createPlaceholder(recursiveType, position);
+    return recursiveType.placeholder;
   }
 
-  #createPlaceholder(type: RecursiveType, position: Position): Extract<TypeModel, { kind: 'shape' }> {
+  #createPlaceholder(type: RecursiveType, position: LoweringPosition): Extract<TypeModel, { kind: 'shape' }> {
     const { shapes } = this.#lowering;
     const members = (): readonly TypeModel[] => (type.target === undefined ? [] : [type.target]);
-    const read = (): ShapeBody =>
+    const readBody = (): ShapeBody =>
       (type.target?.kind === 'shape' ? shapes.bodyOf(type.target.shape) : undefined) ?? {
         kind: 'anyOf',
         members: members(),
       };
-    const placeholder = shapes.create(this.#at(position), { expression: { parts: [] }, read, members });
+    const placeholder = shapes.create(this.#typeAtPosition(position), {
+      expression: { parts: [] },
+      read: readBody,
+      members,
+    });
     placeholder.shape.isMixed = true;
     return placeholder;
   }
 
-  #body(node: TypeNode, position: Position): TypeModel | undefined {
+  #lowerBody(node: TypeNode, position: LoweringPosition): TypeModel | undefined {
     if (node.kind === 'scalar') return node.type;
-    if (node.kind === 'literals') return this.#literals(node, position);
+    if (node.kind === 'literals') return this.#lowerLiterals(node, position);
     if (node.kind === 'unsendable') return this.#refuse(node, position.path);
-    if (++this.#count > MAX_MODELS) return this.#refuse(TOO_LARGE, []);
-    if (node.kind === 'object') return this.#object(node, position);
-    if (isNever(node)) return describedUnion(this.#lowering, [], this.#at(position));
-    const nodes = node.kind === 'union' ? this.#graph.membersOf(node) : node.parts;
-    const parts = nodes.map((part, index) =>
-      this.#lower(part, within(position, SUFFIXES[node.kind]?.[index] ?? index + 1)),
+    if (++this.#modelCount > MAX_TYPE_MODELS) return this.#refuse(TOO_LARGE_NODE, []);
+    if (node.kind === 'object') return this.#lowerObject(node, position);
+    if (isNever(node)) return describedUnion(this.#lowering, [], this.#typeAtPosition(position));
+    const partNodes = node.kind === 'union' ? this.#graph.membersOf(node) : node.parts;
+    const partModels = partNodes.map((part, index) =>
+      this.#lowerNode(part, nestedPosition(position, PART_NAME_SUFFIXES[node.kind]?.[index] ?? index + 1)),
     );
-    return parts.includes(undefined) ? undefined : this.#compose(node, parts as readonly TypeModel[], position);
+    return partModels.includes(undefined)
+      ? undefined
+      : this.#compose(node, partModels as readonly TypeModel[], position);
   }
 
-  #compose(node: TypeNode, parts: readonly TypeModel[], position: Position): TypeModel | undefined {
-    const [first, second] = parts as readonly [TypeModel, TypeModel];
+  #compose(node: TypeNode, parts: readonly TypeModel[], position: LoweringPosition): TypeModel | undefined {
+    const [firstPart, secondPart] = parts as readonly [TypeModel, TypeModel];
     switch (node.kind) {
       case 'list':
       case 'set':
-        return { kind: node.kind, item: first, readonly: false };
+        return { kind: node.kind, item: firstPart, readonly: false };
       case 'map':
-        return { kind: 'map', key: first, value: second };
+        return { kind: 'map', key: firstPart, value: secondPart };
       case 'record':
-        return { kind: 'record', value: first };
+        return { kind: 'record', value: firstPart };
       case 'tuple': {
         const { required, hasRest } = node;
         const items = parts
@@ -151,9 +158,9 @@ class EvaluatedTypeLowering {
         return { kind: 'tuple', items, rest: hasRest ? parts.at(-1) : undefined, required };
       }
       case 'template':
-        return templateOf(node.texts, parts) ?? this.#refuse(BAD_TEMPLATE, position.path);
+        return templateOf(node.texts, parts) ?? this.#refuse(BAD_TEMPLATE_NODE, position.path);
       default:
-        return unionOf(this.#lowering, [...parts, ...nullishMembersOf(node)], this.#at(position));
+        return unionOf(this.#lowering, [...parts, ...nullishMembersOf(node)], this.#typeAtPosition(position));
     }
   }
 
@@ -161,69 +168,83 @@ class EvaluatedTypeLowering {
    * Lowers a union of literals. If they belong to a numeric enum, the enum's declaration is lowered
    * too, so that the lock file records the names of the numbers.
    */
-  #literals({ values, owner }: Extract<TypeNode, { kind: 'literals' }>, position: Position): TypeModel | undefined {
+  #lowerLiterals(
+    { values, owner }: Extract<TypeNode, { kind: 'literals' }>,
+    position: LoweringPosition,
+  ): TypeModel | undefined {
     const members = values.map((value): TypeModel => ({ kind: 'literals', values: [value] }));
-    const target = unionOf(this.#lowering, members, this.#at(position));
-    if (owner === undefined) return target;
+    const literalUnion = unionOf(this.#lowering, members, this.#typeAtPosition(position));
+    if (owner === undefined) return literalUnion;
     const { node, scope, name } = owner;
-    const whole = this.#lowering.lowerName(
+    const wholeEnumType = this.#lowering.lowerName(
       { node: node.id, path: [node.id.name], args: [] },
       { scope, inlineName: name },
     );
-    return whole && target && { kind: 'alias', declaration: owner, target };
+    return wholeEnumType && literalUnion && { kind: 'alias', declaration: owner, target: literalUnion };
   }
 
-  #object(node: Extract<TypeNode, { kind: 'object' }>, position: Position): TypeModel {
+  #lowerObject(node: Extract<TypeNode, { kind: 'object' }>, position: LoweringPosition): TypeModel {
     const properties = node.properties();
-    const siblings = new Set(properties.map(({ name }) => name));
+    const siblingNames = new Set(properties.map(({ name }) => name));
     if (properties.length === 0 && position.path.length > 0)
       this.#warn(
         `'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`,
         "use 'unknown' for any JSON value",
       );
     // Numeric property names may come from an enum, whose names the lock file must then record.
-    const numbers = [...siblings].filter((name) => String(Number(name)) === name).map(Number);
-    if (numbers.length > 0) this.#compareWithSources({ kind: 'literals', values: numbers }, position.path);
+    const numericKeys = [...siblingNames].filter((name) => String(Number(name)) === name).map(Number);
+    if (numericKeys.length > 0) this.#compareWithSources({ kind: 'literals', values: numericKeys }, position.path);
     const fields = new Map<PropertyNode, Field | undefined>();
-    let rest: TypeModel | undefined;
-    const select = (selection?: Selection): ObjectType => {
-      const kept = properties.filter(({ name }) => selection?.keeps(name, true) ?? true);
-      for (const property of kept)
-        if (!fields.has(property)) fields.set(property, this.#field({ property, siblings }, position));
-      rest ??= node.parts[0] && this.#lower(node.parts[0], within(position, 'Value'));
-      if (rest !== undefined) this.#compareWithSources(rest, position.path);
-      return { fields: kept.flatMap((property) => fields.get(property) ?? []), rest };
+    let restType: TypeModel | undefined;
+    const selectProperties = (selection?: Selection): ObjectType => {
+      const selectedProperties = properties.filter(({ name }) => selection?.keeps(name, true) ?? true);
+      for (const property of selectedProperties)
+        if (!fields.has(property))
+          fields.set(property, this.#lowerField({ property, siblings: siblingNames }, position));
+      restType ??= node.parts[0] && this.#lowerNode(node.parts[0], nestedPosition(position, 'Value'));
+      if (restType !== undefined) this.#compareWithSources(restType, position.path);
+      return { fields: selectedProperties.flatMap((property) => fields.get(property) ?? []), rest: restType };
     };
-    return this.#lowering.shapes.create(this.#at(position), {
+    return this.#lowering.shapes.create(this.#typeAtPosition(position), {
       expression: { parts: [] },
-      read: () => objectBody(select()),
-      select,
+      read: () => objectBody(selectProperties()),
+      select: selectProperties,
     });
   }
 
-  #field(step: PathStep, outer: Position): Field | undefined {
+  #lowerField(step: PathStep, outer: LoweringPosition): Field | undefined {
     const { name, optional, declared, type: node } = step.property;
-    const preserved = declared?.annotation && this.#provenance.mayReplace(node) ? 'nothing' : step.property.preserved;
-    const position = { ...within(outer, toPascalCase(name)), path: [...outer.path, step] };
-    if (isNever(node)) return this.#refuse(NO_VALUE, position.path);
-    let type = preserved === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);
-    if (declared && preserved !== 'nothing')
+    const preservedPart =
+      declared?.annotation && this.#provenance.mayReplace(node) ? 'nothing' : step.property.preserved;
+    const position = { ...nestedPosition(outer, toPascalCase(name)), path: [...outer.path, step] };
+    if (isNever(node)) return this.#refuse(NO_VALUE_NODE, position.path);
+    let type =
+      preservedPart === 'type' ? this.#lowerAsDeclared(step.property, position) : this.#lowerNode(node, position);
+    if (declared && preservedPart !== 'nothing')
       type = withLimits(this.#lowering, type, { file: declared.scope.file, tags: declared.limits });
     if (type === undefined) return undefined;
-    if (preserved !== 'type') this.#compareWithSources(type, position.path);
-    const at = rangeOf(this.#site.place.scope.file, this.#site.node);
-    return { name, ...optionality(type, optional), allowsUndefined: optional, at, doc: this.#provenance.docOf(step) };
+    if (preservedPart !== 'type') this.#compareWithSources(type, position.path);
+    const sourceRange = rangeOf(this.#site.place.scope.file, this.#site.node);
+    return {
+      name,
+      ...optionality(type, optional),
+      allowsUndefined: optional,
+      at: sourceRange,
+      doc: this.#provenance.docOf(step),
+    };
   }
 
   /**
    * Lowers a property from its declaration instead of the compiler's type, because the compiler
    * drops sized numbers such as `int32` and the limits on aliases.
    */
-  #asDeclared({ declared, type: node }: PropertyNode, position: Position): TypeModel | undefined {
+  #lowerAsDeclared({ declared, type: node }: PropertyNode, position: LoweringPosition): TypeModel | undefined {
     const type =
       declared?.annotation &&
       this.#lowering.lower(declared.annotation, { scope: declared.scope, inlineName: position.place.inlineName });
-    return type && unionOf(this.#lowering, [withoutNullish(type), ...nullishMembersOf(node)], this.#at(position));
+    return (
+      type && unionOf(this.#lowering, [withoutNullish(type), ...nullishMembersOf(node)], this.#typeAtPosition(position))
+    );
   }
 
   #compareWithSources(type: TypeModel, path: readonly PathStep[]): void {
@@ -243,7 +264,7 @@ class EvaluatedTypeLowering {
   }
 
   #refuse(node: UnsendableNode, path: readonly PathStep[]): undefined {
-    const refusal = cannotBeSent(this.#nameOf(node === TOO_LARGE ? path.slice(0, 2) : path), node);
+    const refusal = cannotBeSent(this.#nameOf(node === TOO_LARGE_NODE ? path.slice(0, 2) : path), node);
     return this.#lowering.refuseAt(userRangeOf(this.#site), { ...refusal, checker: 'mayHelp' });
   }
 
@@ -251,29 +272,29 @@ class EvaluatedTypeLowering {
     return [nameOf(this.#site), ...path.map(({ property }) => property.name)].join('.');
   }
 
-  #at({ place }: Position): TypeAt {
+  #typeAtPosition({ place }: LoweringPosition): TypeAt {
     return { node: this.#site.node, place };
   }
 }
 
-function within(position: Position, suffix: string | number): Position {
+function nestedPosition(position: LoweringPosition, suffix: string | number): LoweringPosition {
   const { scope, inlineName } = position.place;
   return { ...position, place: { scope, inlineName: `${inlineName}${suffix}`, isComputed: true } };
 }
 
 function nullishMembersOf(node: TypeNode): readonly TypeModel[] {
-  return wrappersOf(node).map((kind) => (kind === 'nullable' ? scalar('null') : UNDEFINED));
+  return wrappersOf(node).map((kind) => (kind === 'nullable' ? scalar('null') : UNDEFINED_TYPE));
 }
 
 function withoutNullish(type: TypeModel): TypeModel {
-  const bare = unwrapAlias(type);
-  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutNullish(bare.inner) : type;
+  const bareType = unwrapAlias(type);
+  return bareType.kind === 'nullable' || bareType.kind === 'undefinable' ? withoutNullish(bareType.inner) : type;
 }
 
 /**
  * The suffixes for naming the inline parts of each kind of type. Parts of other kinds are numbered.
  */
-const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> = {
+const PART_NAME_SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> = {
   list: ['Item'],
   set: ['Item'],
   map: ['Key', 'Value'],
@@ -283,17 +304,17 @@ const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> =
 };
 
 /**
- * The maximum number of types to lower. It exceeds `MAX_NODES`, because a node is lowered once for
- * each path that leads to it.
+ * The maximum number of types to lower. It exceeds `MAX_TYPE_NODES`, because a node is lowered once
+ * for each path that leads to it.
  */
-const MAX_MODELS = 4 * MAX_NODES;
+const MAX_TYPE_MODELS = 4 * MAX_TYPE_NODES;
 
-const NO_VALUE: UnsendableNode = {
+const NO_VALUE_NODE: UnsendableNode = {
   kind: 'unsendable',
   reason: "has the type 'never'",
   hint: 'leave it out with Pick or Omit',
 };
-const BAD_TEMPLATE: UnsendableNode = {
+const BAD_TEMPLATE_NODE: UnsendableNode = {
   kind: 'unsendable',
   reason: 'has a template literal type without a pattern',
   hint: 'use string',

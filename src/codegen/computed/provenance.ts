@@ -23,23 +23,23 @@ export class Provenance {
    * first.
    */
   readonly summaries: ReadonlySet<SourceSummary>;
-  readonly #root: SourceSummary;
+  readonly #rootSummary: SourceSummary;
   readonly #summarizer: SourceSummarizer;
   readonly #replacements: ReadonlySet<string>;
-  readonly #byName = new Map<string, PropertySummary[]>();
+  readonly #propertiesByName = new Map<string, PropertySummary[]>();
   /** The limits and enums of all sources together, computed when they are first needed. */
   #allLimitsAndEnums: LimitsAndEnums | undefined;
 
   constructor(source: Source, summarizer: SourceSummarizer) {
     this.#summarizer = summarizer;
-    this.#root = summarizer.of(source);
-    const summaries = new Set([this.#root]);
+    this.#rootSummary = summarizer.of(source);
+    const summaries = new Set([this.#rootSummary]);
     for (const { references, properties } of summaries) {
       for (const reference of references) summaries.add(summarizer.of(reference));
       for (const property of properties) {
         summaries.add(property.value);
-        const sameNameProperties = this.#byName.get(property.name);
-        if (sameNameProperties === undefined) this.#byName.set(property.name, [property]);
+        const sameNameProperties = this.#propertiesByName.get(property.name);
+        if (sameNameProperties === undefined) this.#propertiesByName.set(property.name, [property]);
         else sameNameProperties.push(property);
       }
     }
@@ -54,12 +54,12 @@ export class Provenance {
   docOf(step: PathStep): readonly string[] {
     if (step.property.declared?.doc.length) return step.property.declared.doc;
     const origins = this.#originsOf(step);
-    const first =
+    const matchingOrigin =
       origins.length === 1
         ? origins[0]
         : origins.find(({ siblings }) => siblings.every((name) => step.siblings.has(name)));
-    if (first === undefined) return [];
-    return docCommentBefore(first.value.scope.file, first.node.start).lines;
+    if (matchingOrigin === undefined) return [];
+    return docCommentBefore(matchingOrigin.value.scope.file, matchingOrigin.node.start).lines;
   }
 
   /**
@@ -71,16 +71,18 @@ export class Provenance {
     path: readonly PathStep[],
   ): { readonly lost: readonly string[]; readonly enums: readonly EnumModel[] } {
     const { limits, enums } = this.#limitsAndEnumsAt(path, type);
-    const parts = flatten(type);
-    const kept = parts.flatMap((part) =>
+    const parts = flattenType(type);
+    const keptLimitTags = parts.flatMap((part) =>
       part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : [],
     );
-    const numbers = parts.flatMap((part) =>
+    const numberLiterals = parts.flatMap((part) =>
       part.kind === 'literals' ? part.values.filter((value) => typeof value === 'number') : [],
     );
     return {
-      lost: limits.filter((limit) => !kept.includes(limit) && parts.some((part) => fits(limit, part))),
-      enums: numbers.length === 0 ? [] : this.#enumsOf(numbers, enums),
+      lost: limits.filter(
+        (limit) => !keptLimitTags.includes(limit) && parts.some((part) => limitAppliesTo(limit, part)),
+      ),
+      enums: numberLiterals.length === 0 ? [] : this.#enumsOf(numberLiterals, enums),
     };
   }
 
@@ -90,9 +92,11 @@ export class Provenance {
    * apply.
    */
   mayReplace(node: TypeNode): boolean {
-    const bare = presentPart(node);
-    const item = bare.kind === 'list' ? bare.parts[0] : bare;
-    return item?.kind === 'scalar' && item.type.kind === 'scalar' && this.#replacements.has(item.type.scalar);
+    const presentNode = presentPart(node);
+    const itemNode = presentNode.kind === 'list' ? presentNode.parts[0] : presentNode;
+    return (
+      itemNode?.kind === 'scalar' && itemNode.type.kind === 'scalar' && this.#replacements.has(itemNode.type.scalar)
+    );
   }
 
   /**
@@ -102,38 +106,41 @@ export class Provenance {
    */
   #enumsOf(numbers: readonly number[], candidates: readonly EnumModel[]): readonly EnumModel[] {
     const valuesOf = ({ members }: EnumModel): readonly number[] => [...members.values()];
-    const covers = (values: readonly number[]): boolean => numbers.every((one) => values.includes(one));
-    const whole = candidates.filter((model) => covers(valuesOf(model)));
-    if (whole.length > 0) return whole;
-    const partial = candidates.filter((model) => valuesOf(model).every((one) => numbers.includes(one)));
-    if (covers(partial.flatMap(valuesOf))) return partial;
-    return partial.filter(
+    const coversAllNumbers = (values: readonly number[]): boolean => numbers.every((one) => values.includes(one));
+    const coveringEnums = candidates.filter((model) => coversAllNumbers(valuesOf(model)));
+    if (coveringEnums.length > 0) return coveringEnums;
+    const containedEnums = candidates.filter((model) => valuesOf(model).every((one) => numbers.includes(one)));
+    if (coversAllNumbers(containedEnums.flatMap(valuesOf))) return containedEnums;
+    return containedEnums.filter(
       ({ members }) =>
         members.size > 1 && ![...this.summaries].some(({ lookups }) => lookups.some((name) => members.has(name))),
     );
   }
 
   #limitsAndEnumsAt(path: readonly PathStep[], type: TypeModel): LimitsAndEnums {
-    this.#allLimitsAndEnums ??= limitsAndEnumsOf(this.summaries, [...this.#byName.values()].flat());
+    this.#allLimitsAndEnums ??= limitsAndEnumsOf(this.summaries, [...this.#propertiesByName.values()].flat());
     if (this.#allLimitsAndEnums.limits.length + this.#allLimitsAndEnums.enums.length === 0)
       return this.#allLimitsAndEnums;
     const origins = path.map((step) => this.#originsOf(step));
-    const own = origins.at(-1) ?? [];
-    const isPlain = flatten(type).every(({ kind }) => kind !== 'shape');
+    const ownOrigins = origins.at(-1) ?? [];
+    const hasNoShapes = flattenType(type).every(({ kind }) => kind !== 'shape');
     // If no source property has this name, as after a rename, a non-object value may come from any
     // source.
-    if (isPlain && own.length === 0) return this.#allLimitsAndEnums;
-    const around = this.#follow([this.#root, ...origins.flat().map(({ value }) => value)], false);
+    if (hasNoShapes && ownOrigins.length === 0) return this.#allLimitsAndEnums;
+    const enclosingSources = this.#followReferences(
+      [this.#rootSummary, ...origins.flat().map(({ value }) => value)],
+      false,
+    );
     // If a non-object value was declared with an object type, it was extracted from that object. So
     // the object's properties count as sources too.
-    const unwrapped = own
-      .filter(({ node }) => isPlain && node.type === 'TSPropertySignature')
+    const unwrappedSummaries = ownOrigins
+      .filter(({ node }) => hasNoShapes && node.type === 'TSPropertySignature')
       .map(({ value }) => value);
-    const inside = this.#follow(unwrapped, true);
-    return limitsAndEnumsOf(new Set([...around.summaries, ...inside.summaries]), [
-      ...own,
-      ...around.properties,
-      ...inside.properties,
+    const nestedSources = this.#followReferences(unwrappedSummaries, true);
+    return limitsAndEnumsOf(new Set([...enclosingSources.summaries, ...nestedSources.summaries]), [
+      ...ownOrigins,
+      ...enclosingSources.properties,
+      ...nestedSources.properties,
     ]);
   }
 
@@ -141,16 +148,16 @@ export class Provenance {
    * Collects the summaries that are reachable from `start` through references and property lookups.
    * If `entersObjects` is set, it also descends into all of their properties.
    */
-  #follow(
+  #followReferences(
     start: readonly SourceSummary[],
     entersObjects: boolean,
   ): { readonly summaries: ReadonlySet<SourceSummary>; readonly properties: readonly PropertySummary[] } {
     const summaries = new Set(start);
     const properties: PropertySummary[] = [];
     for (const summary of summaries) {
-      const lookedUp = summary.lookups.flatMap((name) => this.#byName.get(name) ?? []);
+      const lookedUpProperties = summary.lookups.flatMap((name) => this.#propertiesByName.get(name) ?? []);
       for (const reference of summary.references) summaries.add(this.#summarizer.of(reference));
-      for (const property of entersObjects ? [...lookedUp, ...summary.properties] : lookedUp) {
+      for (const property of entersObjects ? [...lookedUpProperties, ...summary.properties] : lookedUpProperties) {
         summaries.add(property.value);
         properties.push(property);
       }
@@ -163,9 +170,9 @@ export class Provenance {
    * reports for it, or else all properties of the same name.
    */
   #originsOf(step: PathStep): readonly PropertySummary[] {
-    const sameNameProperties = this.#byName.get(step.property.name) ?? [];
-    const linked = sameNameProperties.filter(({ node }) => node === step.property.declared?.node);
-    return linked.length > 0 ? linked : sameNameProperties;
+    const sameNameProperties = this.#propertiesByName.get(step.property.name) ?? [];
+    const linkedProperties = sameNameProperties.filter(({ node }) => node === step.property.declared?.node);
+    return linkedProperties.length > 0 ? linkedProperties : sameNameProperties;
   }
 }
 
@@ -183,13 +190,13 @@ function limitsAndEnumsOf(summaries: ReadonlySet<SourceSummary>, tagged: readonl
 }
 
 /** Lists a type and all of its nested parts, without descending into the fields of objects. */
-function flatten(type: TypeModel): readonly TypeModel[] {
+function flattenType(type: TypeModel): readonly TypeModel[] {
   const members = type.kind === 'shape' && type.shape.isMixed === true ? type.shape.expression?.parts : undefined;
-  return [type, ...(members ?? partsOf(type)).flatMap(flatten)];
+  return [type, ...(members ?? partsOf(type)).flatMap(flattenType)];
 }
 
 /** Whether a limit could apply to a type. */
-function fits(limit: string, type: TypeModel): boolean {
+function limitAppliesTo(limit: string, type: TypeModel): boolean {
   const kind = type.kind === 'scalar' ? type.scalar : type.kind;
   if (limit === '@pattern') return kind === 'string';
   if (limit.endsWith('Length')) return /^(?:string|bytes|list|set|map|record|\w+Array)$/u.test(kind);

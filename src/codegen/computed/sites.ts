@@ -17,7 +17,9 @@ export interface Site extends TypeAt {
  * itself, and the enclosing sites that derive one type from another.
  */
 export function candidatesFrom(start: Site): readonly Site[] {
-  const sites = chainFrom(start).filter((site) => isWritten(site) && syntaxOf(site).type !== 'TSParenthesizedType');
+  const sites = siteChainFrom(start).filter(
+    (site) => isWrittenInSource(site) && syntaxOf(site).type !== 'TSParenthesizedType',
+  );
   return sites.filter((site, index) => (index === 0 || isDerived(site)) && !isOperand(site, sites[index + 1]));
 }
 
@@ -26,7 +28,7 @@ export function candidatesFrom(start: Site): readonly Site[] {
  * file.
  */
 export function userRangeOf(start: Site): SourceRange {
-  const { node, place } = chainFrom(start).find((site) => isHandwritten(site.place.scope.file)) ?? start;
+  const { node, place } = siteChainFrom(start).find((site) => isHandwritten(site.place.scope.file)) ?? start;
   return rangeOf(place.scope.file, node);
 }
 
@@ -35,15 +37,15 @@ export function userRangeOf(start: Site): SourceRange {
  * by the properties that lead from that type to the site.
  */
 export function nameOf(start: Site): string {
-  const chain = chainFrom(start);
+  const siteChain = siteChainFrom(start);
   const index = Math.max(
     0,
-    chain.findIndex(({ place }) => isHandwritten(place.scope.file)),
+    siteChain.findIndex(({ place }) => isHandwritten(place.scope.file)),
   );
-  const sites = chain.slice(0, index + 1).reverse();
-  const around = sites.map(({ node, place }) => nodesAround(place.scope.file, node.start));
-  const properties = new Set(around.flatMap((nodes) => nodes.findLast(isProperty) ?? []));
-  const [own = []] = around;
+  const sites = siteChain.slice(0, index + 1).reverse();
+  const enclosingNodes = sites.map(({ node, place }) => nodesAround(place.scope.file, node.start));
+  const properties = new Set(enclosingNodes.flatMap((nodes) => nodes.findLast(isProperty) ?? []));
+  const [own = []] = enclosingNodes;
   const owner = own.some(isProperty)
     ? own.find((node) => node.type === 'TSInterfaceDeclaration' || node.type === 'TSTypeAliasDeclaration')
     : undefined;
@@ -58,16 +60,16 @@ export function nameOf(start: Site): string {
  * `Product` in `z.infer<typeof Product>`.
  */
 function subjectOf({ node, place }: Site): string {
-  const text = place.scope.file.source.text.slice(node.start, node.end);
+  const sourceText = place.scope.file.source.text.slice(node.start, node.end);
   const [, subject] =
-    /\btypeof\s+([\w$]+(?:\.\w+)*)/u.exec(text) ??
-    /<\s*([\w$.]+)\s*[,>[]/u.exec(text) ??
-    /^([\w$.]+)/u.exec(text) ??
+    /\btypeof\s+([\w$]+(?:\.\w+)*)/u.exec(sourceText) ??
+    /<\s*([\w$.]+)\s*[,>[]/u.exec(sourceText) ??
+    /^([\w$.]+)/u.exec(sourceText) ??
     [];
   return place.naming?.declaration.name ?? subject ?? place.inlineName;
 }
 
-function chainFrom(start: Site): readonly Site[] {
+function siteChainFrom(start: Site): readonly Site[] {
   const sites: Site[] = [];
   for (let site: Site | undefined = start; site !== undefined; site = site.outer) sites.push(site);
   return sites;
@@ -85,10 +87,10 @@ function isDerived(site: Site): boolean {
  */
 function isOperand(site: Site, outer: Site | undefined): boolean {
   if (outer === undefined || !isDerived(outer) || outer.place.scope !== site.place.scope) return false;
-  const [node, around] = [syntaxOf(site), syntaxOf(outer)];
-  if (node.start < around.start || node.end > around.end) return false;
+  const [node, outerSyntax] = [syntaxOf(site), syntaxOf(outer)];
+  if (node.start < outerSyntax.start || node.end > outerSyntax.end) return false;
   return (
-    (around.type === 'TSTypeOperator' && around.operator === 'keyof') ||
+    (outerSyntax.type === 'TSTypeOperator' && outerSyntax.operator === 'keyof') ||
     (node.type === 'TSTypeQuery' && node.exprName.type === 'Identifier')
   );
 }
@@ -97,7 +99,7 @@ function isOperand(site: Site, outer: Site | undefined): boolean {
  * Whether a site exists in the source text. The generator builds synthetic syntax for the types of
  * constants, and the compiler cannot be asked about that.
  */
-function isWritten({ node }: Site): boolean {
+function isWrittenInSource({ node }: Site): boolean {
   return !('isSynthetic' in node);
 }
 

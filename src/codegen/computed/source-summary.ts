@@ -57,7 +57,7 @@ export interface Source {
   readonly statementStart?: number;
 }
 
-interface Context {
+interface VisitContext {
   readonly summary: SourceSummary;
   /**
    * The identifier of the nearest enclosing declaration or property, used to name an enum found in
@@ -70,17 +70,17 @@ interface Context {
 /** Builds and caches the summary of each source. It resolves names, but does not evaluate types. */
 export class SourceSummarizer {
   readonly #files: FileSet;
-  readonly #known = new Map<Spanned, SourceSummary>();
+  readonly #summariesByNode = new Map<Spanned, SourceSummary>();
 
   constructor(files: FileSet) {
     this.#files = files;
   }
 
   of({ node, scope, statementStart }: Source): SourceSummary {
-    const known = this.#known.get(node);
-    if (known !== undefined) return known;
+    const cachedSummary = this.#summariesByNode.get(node);
+    if (cachedSummary !== undefined) return cachedSummary;
     const summary = emptySummary(node, scope);
-    this.#known.set(node, summary);
+    this.#summariesByNode.set(node, summary);
     if (statementStart !== undefined) summary.limits.push(...limitTagsBefore(scope, statementStart));
     const { id } = node as { readonly id?: Node | null };
     this.#visit(node as Node, {
@@ -91,7 +91,7 @@ export class SourceSummarizer {
     return summary;
   }
 
-  #visit(node: Node, context: Context): void {
+  #visit(node: Node, context: VisitContext): void {
     const children = childrenOf(node);
     recordNamedNumbers(node, children, context);
     if (node.type === 'TSMappedType' && node.typeAnnotation)
@@ -101,21 +101,21 @@ export class SourceSummarizer {
     if (node.type === 'TSImportType') {
       const path = (node.qualifier && namePath(node.qualifier)) ?? [];
       for (const meaning of ['type', 'value'] as const)
-        this.#follow(
+        this.#followResolution(
           this.#files.resolve(context.summary.scope, { path, meaning, specifier: node.source.value }),
           context.summary,
         );
     }
-    const inner = node.type.includes('Function') ? { ...context, isInFunction: true } : context;
-    const siblings = children.filter(isProperty).flatMap((child) => propertyNameOf(child) ?? []);
+    const childContext = node.type.includes('Function') ? { ...context, isInFunction: true } : context;
+    const siblingNames = children.filter(isProperty).flatMap((child) => propertyNameOf(child) ?? []);
     for (const child of children) {
-      if (isProperty(child)) this.#visitProperty(child, siblings, inner);
-      else if (namePath(child) === undefined || isDeclaredName(child, node)) this.#visit(child, inner);
-      else this.#visitName(child, node, inner);
+      if (isProperty(child)) this.#visitProperty(child, siblingNames, childContext);
+      else if (namePath(child) === undefined || isDeclaredName(child, node)) this.#visit(child, childContext);
+      else this.#visitName(child, node, childContext);
     }
   }
 
-  #visitProperty(node: PropertySyntax, siblings: readonly string[], context: Context): void {
+  #visitProperty(node: PropertySyntax, siblings: readonly string[], context: VisitContext): void {
     const name = propertyNameOf(node);
     if (name === undefined) return this.#visit(node, context);
     // A boolean property, as in `select: { id: true }`, only selects a property that is declared
@@ -126,7 +126,7 @@ export class SourceSummarizer {
     this.#visit(node, { ...context, summary: value, owner: { ...node.key, name } });
   }
 
-  #visitName(node: Node, parent: Node, { summary, isInFunction }: Context): void {
+  #visitName(node: Node, parent: Node, { summary, isInFunction }: VisitContext): void {
     const path = namePath(node) as readonly [string, ...string[]];
     summary.uses.push({ start: node.start, end: node.end, first: path[0], isInFunction });
     const isCalled = parent.type === 'CallExpression' && parent.callee === node;
@@ -134,15 +134,17 @@ export class SourceSummarizer {
     // too.
     if (!isCalled) summary.lookups.push(...path.slice(isInFunction && path.length === 1 ? 0 : 1));
     const meaning = parent.type === 'TSTypeReference' || parent.type === 'TSInterfaceHeritage' ? 'type' : 'value';
-    this.#follow(this.#files.resolve(summary.scope, { path, meaning }), summary);
+    this.#followResolution(this.#files.resolve(summary.scope, { path, meaning }), summary);
   }
 
-  #follow(found: Resolution, summary: SourceSummary): void {
+  #followResolution(found: Resolution, summary: SourceSummary): void {
     if (found.kind === 'library' && /^(?:u?int\d+|float32)$/u.test(found.name)) summary.limits.push(found.name);
     // A whole module can be used as a value, as in `drizzle({ schema })`. That refers to all its
     // exported values.
-    const all = found.kind === 'namespace' ? this.#files.valuesOf(found.scope) : [found];
-    summary.references.push(...all.flatMap((one) => sourceOf(one) ?? []).filter((source) => !isLibraryHelper(source)));
+    const resolutions = found.kind === 'namespace' ? this.#files.valuesOf(found.scope) : [found];
+    summary.references.push(
+      ...resolutions.flatMap((one) => sourceOf(one) ?? []).filter((source) => !isLibraryHelper(source)),
+    );
   }
 }
 
@@ -216,7 +218,7 @@ function fixedScalarsOf(node: TSType): readonly string[] {
 /**
  * Records a node that gives names to numbers: an enum, `const LOW = 0` or `{ Low: 0, High: 1 }`.
  */
-function recordNamedNumbers(node: Node, children: readonly Node[], { summary, owner }: Context): void {
+function recordNamedNumbers(node: Node, children: readonly Node[], { summary, owner }: VisitContext): void {
   const entries =
     node.type === 'TSEnumDeclaration'
       ? [...numbersOfEnum(node)]

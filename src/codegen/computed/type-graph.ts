@@ -54,13 +54,13 @@ export class TypeGraph {
   readonly root: TypeNode;
   readonly nodes: readonly TypeNode[];
   readonly #ranks: ReadonlyMap<TypeNode, number>;
-  readonly #reachable = new Map<number, ReadonlySet<number>>();
+  readonly #reachableRanks = new Map<number, ReadonlySet<number>>();
 
   constructor(root: TypeNode) {
     const nodes = nodesFrom([root]);
-    this.root = nodes.size > MAX_NODES ? TOO_LARGE : root;
-    this.nodes = nodes.size > MAX_NODES ? [TOO_LARGE] : [...nodes];
-    this.#ranks = rank(this.nodes);
+    this.root = nodes.size > MAX_TYPE_NODES ? TOO_LARGE_NODE : root;
+    this.nodes = nodes.size > MAX_TYPE_NODES ? [TOO_LARGE_NODE] : [...nodes];
+    this.#ranks = rankNodes(this.nodes);
   }
 
   /** Returns the canonical number of a node. Nodes of equal structure have equal ranks. */
@@ -79,9 +79,10 @@ export class TypeGraph {
   contains(outer: TypeNode, inner: TypeNode): boolean {
     if (!this.#ranks.has(outer)) return false;
     const key = this.rankOf(outer);
-    const ranks = this.#reachable.get(key) ?? new Set([...nodesFrom(edgesOf(outer))].map((node) => this.rankOf(node)));
-    this.#reachable.set(key, ranks);
-    return ranks.has(this.rankOf(inner));
+    const reachableRanks =
+      this.#reachableRanks.get(key) ?? new Set([...nodesFrom(edgesOf(outer))].map((node) => this.rankOf(node)));
+    this.#reachableRanks.set(key, reachableRanks);
+    return reachableRanks.has(this.rankOf(inner));
   }
 }
 
@@ -113,13 +114,13 @@ export function findUnsendable(root: TypeNode): UnsendableNode | undefined {
 }
 
 /**
- * Collects the nodes that are reachable from the roots. It stops soon after {@link MAX_NODES},
+ * Collects the nodes that are reachable from the roots. It stops soon after {@link MAX_TYPE_NODES},
  * because a generic type can expand without end.
  */
 function nodesFrom(roots: readonly TypeNode[]): ReadonlySet<TypeNode> {
   const nodes = new Set(roots);
   for (const node of nodes) {
-    if (nodes.size > MAX_NODES) break;
+    if (nodes.size > MAX_TYPE_NODES) break;
     for (const edge of edgesOf(node)) nodes.add(edge);
   }
   return nodes;
@@ -139,17 +140,17 @@ function edgesOf(node: TypeNode): readonly TypeNode[] {
  * Ranks nodes by partition refinement, as in Moore's algorithm for minimizing automata. Nodes are
  * grouped by label, and groups are split by the ranks of their edges until nothing changes.
  */
-function rank(nodes: readonly TypeNode[]): ReadonlyMap<TypeNode, number> {
-  let keys = nodes.map(labelOf);
-  for (let count = 0; ; ) {
-    const order = new Map([...new Set(keys)].sort().map((key, index) => [key, index]));
-    const ranks = new Map(nodes.map((node, index) => [node, order.get(keys[index] as string) as number]));
-    if (order.size === count) return ranks;
-    count = order.size;
-    const digits = (node: TypeNode): string => String(ranks.get(node)).padStart(6, '0');
-    keys = nodes.map((node) => {
-      const edges = edgesOf(node).map(digits);
-      return [digits(node), ...(node.kind === 'union' ? new Set(edges.sort()) : edges)].join();
+function rankNodes(nodes: readonly TypeNode[]): ReadonlyMap<TypeNode, number> {
+  let nodeKeys = nodes.map(labelOf);
+  for (let distinctKeyCount = 0; ; ) {
+    const ranksByKey = new Map([...new Set(nodeKeys)].sort().map((key, index) => [key, index]));
+    const ranks = new Map(nodes.map((node, index) => [node, ranksByKey.get(nodeKeys[index] as string) as number]));
+    if (ranksByKey.size === distinctKeyCount) return ranks;
+    distinctKeyCount = ranksByKey.size;
+    const paddedRankOf = (node: TypeNode): string => String(ranks.get(node)).padStart(6, '0');
+    nodeKeys = nodes.map((node) => {
+      const edgeRanks = edgesOf(node).map(paddedRankOf);
+      return [paddedRankOf(node), ...(node.kind === 'union' ? new Set(edgeRanks.sort()) : edgeRanks)].join();
     });
   }
 }
@@ -175,10 +176,10 @@ function labelOf(node: TypeNode): string {
 }
 
 /** The maximum number of nodes in one computed type. */
-export const MAX_NODES = 5_000;
+export const MAX_TYPE_NODES = 5_000;
 
 /** Takes the place of a type that has too many nodes or is nested too deeply. */
-export const TOO_LARGE: TypeNode & UnsendableNode = {
+export const TOO_LARGE_NODE: TypeNode & UnsendableNode = {
   kind: 'unsendable',
   parts: [],
   reason: 'is too large, or endless',

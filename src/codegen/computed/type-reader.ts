@@ -6,7 +6,14 @@ import { type LiteralValue, type Scalar, scalar } from '../model.ts';
 import { literalText } from '../type-text.ts';
 import type { Compiler, CompilerNode, CompilerSymbol, CompilerType, TypeFlag } from './compiler.ts';
 import { enumAt, propertyAt } from './find-declaration.ts';
-import { findUnsendable, isNever, type PropertyNode, presentPart, TOO_LARGE, type TypeNode } from './type-graph.ts';
+import {
+  findUnsendable,
+  isNever,
+  type PropertyNode,
+  presentPart,
+  TOO_LARGE_NODE,
+  type TypeNode,
+} from './type-graph.ts';
 
 /**
  * Copies the compiler's types into plain `TypeNode` objects. Each type is read only once, because
@@ -15,7 +22,7 @@ import { findUnsendable, isNever, type PropertyNode, presentPart, TOO_LARGE, typ
 export class TypeReader {
   readonly #compiler: Compiler;
   readonly #files: FileSet;
-  readonly #nodes = new Map<CompilerType, TypeNode>();
+  readonly #nodesByType = new Map<CompilerType, TypeNode>();
   /** The nesting depth of the type that is being read. */
   #depth = 0;
 
@@ -25,81 +32,93 @@ export class TypeReader {
   }
 
   read(type: CompilerType): TypeNode {
-    const known = this.#nodes.get(type);
-    if (known !== undefined) return known;
-    if (this.#depth >= MAX_DEPTH) return TOO_LARGE;
+    const cachedNode = this.#nodesByType.get(type);
+    if (cachedNode !== undefined) return cachedNode;
+    if (this.#depth >= MAX_TYPE_DEPTH) return TOO_LARGE_NODE;
     // A type may contain itself, so its node is registered before its content is read.
     const node = {} as TypeNode;
-    if (!this.#is(type, 'Union')) this.#nodes.set(type, node);
-    const content = this.#atDepth(this.#depth + 1, () => this.#content(type));
-    const read = this.#is(type, 'Union') ? content : Object.assign(node, content);
-    this.#nodes.set(type, read);
-    return read;
+    if (!this.#hasTypeFlag(type, 'Union')) this.#nodesByType.set(type, node);
+    const content = this.#atDepth(this.#depth + 1, () => this.#readContent(type));
+    const resultNode = this.#hasTypeFlag(type, 'Union') ? content : Object.assign(node, content);
+    this.#nodesByType.set(type, resultNode);
+    return resultNode;
   }
 
   #atDepth<T>(depth: number, read: () => T): T {
-    const before = this.#depth;
+    const previousDepth = this.#depth;
     this.#depth = depth;
     const result = read();
-    this.#depth = before;
+    this.#depth = previousDepth;
     return result;
   }
 
-  #content(type: CompilerType): TypeNode {
+  #readContent(type: CompilerType): TypeNode {
     const { checker, partsOf } = this.#compiler;
-    if (this.#is(type, 'Any') && type !== checker.getAnyType()) return UNRESOLVED;
-    if (this.#is(type, 'Any', 'Unknown'))
+    if (this.#hasTypeFlag(type, 'Any') && type !== checker.getAnyType()) return UNRESOLVED_NODE;
+    if (this.#hasTypeFlag(type, 'Any', 'Unknown'))
       return { kind: 'scalar', parts: [], type: { kind: 'scalar', scalar: 'json', isUnknown: true } };
-    const plain = SCALARS.find(([flag]) => this.#is(type, flag));
-    if (plain !== undefined) return scalarNode(plain[1]);
-    if (this.#is(type, 'Union', 'Never', 'Null', 'Undefined', 'Void')) return this.#union(type);
-    if (this.#is(type, 'StringLiteral', 'NumberLiteral', 'BigIntLiteral', 'BooleanLiteral')) return this.#literal(type);
-    if (this.#is(type, 'TemplateLiteral'))
+    const scalarEntry = SCALARS_BY_FLAG.find(([flag]) => this.#hasTypeFlag(type, flag));
+    if (scalarEntry !== undefined) return scalarNode(scalarEntry[1]);
+    if (this.#hasTypeFlag(type, 'Union', 'Never', 'Null', 'Undefined', 'Void')) return this.#readUnion(type);
+    if (this.#hasTypeFlag(type, 'StringLiteral', 'NumberLiteral', 'BigIntLiteral', 'BooleanLiteral'))
+      return this.#readLiteral(type);
+    if (this.#hasTypeFlag(type, 'TemplateLiteral'))
       return { kind: 'template', texts: type.texts ?? [], parts: partsOf(type).map((gap) => this.read(gap)) };
-    if (!this.#is(type, 'Object', 'Intersection')) return unsendable(`has the type '${checker.typeToString(type)}'`);
-    const parts = this.#is(type, 'Intersection') ? partsOf(type) : [type];
+    if (!this.#hasTypeFlag(type, 'Object', 'Intersection'))
+      return unsendableNode(`has the type '${checker.typeToString(type)}'`);
+    const parts = this.#hasTypeFlag(type, 'Intersection') ? partsOf(type) : [type];
     // An object type that is intersected with a primitive is a brand, so only the primitive is
     // read.
-    const primitive = parts.find((part) => !this.#is(part, 'Object', 'NonPrimitive'));
-    if (primitive !== undefined) return this.#content(primitive);
-    const tuple = parts.find((part) => checker.isTupleType(part));
-    if (tuple !== undefined) return this.#tuple(tuple);
-    return parts.flatMap((part) => this.#builtIn(part, type) ?? [])[0] ?? this.#object(type);
+    const primitivePart = parts.find((part) => !this.#hasTypeFlag(part, 'Object', 'NonPrimitive'));
+    if (primitivePart !== undefined) return this.#readContent(primitivePart);
+    const tuplePart = parts.find((part) => checker.isTupleType(part));
+    if (tuplePart !== undefined) return this.#readTuple(tuplePart);
+    return parts.flatMap((part) => this.#readBuiltIn(part, type) ?? [])[0] ?? this.#readObject(type);
   }
 
-  #literal(type: CompilerType): TypeNode {
-    const literals = (value: LiteralValue, owner?: Declaration): TypeNode => ({
+  #readLiteral(type: CompilerType): TypeNode {
+    const literalNode = (value: LiteralValue, owner?: Declaration): TypeNode => ({
       kind: 'literals',
       parts: [],
       values: [value],
       owner,
     });
-    if (this.#is(type, 'StringLiteral')) return literals(String(type.value));
-    if (this.#is(type, 'NumberLiteral')) {
-      const symbol = this.#is(type, 'EnumLiteral') ? type.getSymbol() : undefined;
-      return literals(Number(type.value), symbol && this.#locate(this.#compiler.declarationsOf(symbol)[0], enumAt));
+    if (this.#hasTypeFlag(type, 'StringLiteral')) return literalNode(String(type.value));
+    if (this.#hasTypeFlag(type, 'NumberLiteral')) {
+      const symbol = this.#hasTypeFlag(type, 'EnumLiteral') ? type.getSymbol() : undefined;
+      return literalNode(
+        Number(type.value),
+        symbol && this.#locateDeclaration(this.#compiler.declarationsOf(symbol)[0], enumAt),
+      );
     }
-    const text = this.#compiler.checker.typeToString(type);
-    return literals(this.#is(type, 'BooleanLiteral') ? text === 'true' : BigInt(text.slice(0, -1)));
+    const typeText = this.#compiler.checker.typeToString(type);
+    return literalNode(this.#hasTypeFlag(type, 'BooleanLiteral') ? typeText === 'true' : BigInt(typeText.slice(0, -1)));
   }
 
-  #union(type: CompilerType): TypeNode {
-    const has = (...flags: TypeFlag[]): boolean => this.#membersOf(type).some((member) => this.#is(member, ...flags));
+  #readUnion(type: CompilerType): TypeNode {
+    const hasMemberWithFlag = (...flags: TypeFlag[]): boolean =>
+      this.#membersOf(type).some((member) => this.#hasTypeFlag(member, ...flags));
     const parts = mergeLiterals(this.#presentMembersOf(type).map((member) => this.read(member))).filter(
       (part) => !isNever(part),
     );
     let node: TypeNode = parts.length === 1 ? (parts[0] as TypeNode) : { kind: 'union', parts };
-    if (has('Null')) node = parts.length === 0 ? scalarNode('null') : { kind: 'nullable', parts: [node] };
-    return has('Undefined', 'Void') ? { kind: 'undefinable', parts: [node] } : node;
+    if (hasMemberWithFlag('Null')) node = parts.length === 0 ? scalarNode('null') : { kind: 'nullable', parts: [node] };
+    return hasMemberWithFlag('Undefined', 'Void') ? { kind: 'undefinable', parts: [node] } : node;
   }
 
-  #tuple(type: CompilerType): TypeNode {
+  #readTuple(type: CompilerType): TypeNode {
     const { api, elementFlagsOf } = this.#compiler;
-    const flags = elementFlagsOf(type);
-    const rest = flags.indexOf(api.ElementFlags.Rest);
-    if (rest >= 0 && rest < flags.length - 1) return unsendable('is a tuple whose rest element is not last');
-    const required = flags.filter((flag) => flag === api.ElementFlags.Required).length;
-    return { kind: 'tuple', required, hasRest: rest >= 0, parts: this.#typeArguments(type, flags.length) };
+    const elementFlags = elementFlagsOf(type);
+    const restIndex = elementFlags.indexOf(api.ElementFlags.Rest);
+    if (restIndex >= 0 && restIndex < elementFlags.length - 1)
+      return unsendableNode('is a tuple whose rest element is not last');
+    const requiredCount = elementFlags.filter((flag) => flag === api.ElementFlags.Required).length;
+    return {
+      kind: 'tuple',
+      required: requiredCount,
+      hasRest: restIndex >= 0,
+      parts: this.#typeArguments(type, elementFlags.length),
+    };
   }
 
   /**
@@ -107,11 +126,11 @@ export class TypeReader {
    * classes are refused, and any other object yields `undefined`. `whole` is the intersection that
    * `type` is part of.
    */
-  #builtIn(type: CompilerType, whole: CompilerType): TypeNode | undefined {
+  #readBuiltIn(type: CompilerType, whole: CompilerType): TypeNode | undefined {
     const { api, checker } = this.#compiler;
     const { name = '', flags = 0 } = type.getSymbol() ?? {};
-    if (name === 'Buffer') return unsendable("is a 'Buffer'", 'as a Uint8Array');
-    if (flags & api.SymbolFlags.Class) return unsendable(`is an instance of the class '${name}'`);
+    if (name === 'Buffer') return unsendableNode("is a 'Buffer'", 'as a Uint8Array');
+    if (flags & api.SymbolFlags.Class) return unsendableNode(`is an instance of the class '${name}'`);
     if (name.startsWith('__')) return undefined;
     const hasMethod = (method: string): boolean =>
       checker.getPropertiesOfType(type).some((one) => one.name === method && one.flags & api.SymbolFlags.Method);
@@ -122,34 +141,38 @@ export class TypeReader {
       return { kind: 'map', parts: this.#typeArguments(type, 2) };
     if (/^(?:Readonly)?Set$/u.test(name) && hasMethod('has'))
       return { kind: 'set', parts: this.#typeArguments(type, 1) };
-    const item =
+    const itemType =
       checker.isArrayType(type) || (hasMethod('concat') && hasMethod('map')) ? whole.getNumberIndexType() : undefined;
-    return item && { kind: 'list', parts: [this.read(item)] };
+    return itemType && { kind: 'list', parts: [this.read(itemType)] };
   }
 
-  #object(type: CompilerType): TypeNode {
+  #readObject(type: CompilerType): TypeNode {
     const { api, checker, indexSignaturesOf } = this.#compiler;
-    if (type.getCallSignatures().length + type.getConstructSignatures().length > 0) return FUNCTION;
-    const all = checker.getPropertiesOfType(type);
+    if (type.getCallSignatures().length + type.getConstructSignatures().length > 0) return FUNCTION_NODE;
+    const allProperties = checker.getPropertiesOfType(type);
     // An intersection of conflicting objects is not reduced to `never`. It only prints as `never`.
-    if (all.length === 0 && checker.typeToString(type) === 'never') return { kind: 'union', parts: [] };
-    if (all.some(({ flags }) => flags & api.SymbolFlags.Method))
-      return unsendable(`has methods, as a '${checker.typeToString(type)}'`);
+    if (allProperties.length === 0 && checker.typeToString(type) === 'never') return { kind: 'union', parts: [] };
+    if (allProperties.some(({ flags }) => flags & api.SymbolFlags.Method))
+      return unsendableNode(`has methods, as a '${checker.typeToString(type)}'`);
     const signatures = indexSignaturesOf(type);
     const index = signatures.find(({ keyType }) => isString(this.read(keyType)));
     if (signatures.some(({ valueType }) => valueType !== index?.valueType))
-      return unsendable('is a record whose keys are not plain strings', 'as a Map');
+      return unsendableNode('is a record whose keys are not plain strings', 'as a Map');
     const parts = index === undefined ? [] : [this.read(index.valueType)];
     // Properties with symbol keys, which the compiler names `__@…`, are brands and are not sent.
-    const symbols = all.filter(({ name }) => !name.startsWith('__@')).sort((a, b) => (a.name < b.name ? -1 : 1));
+    const symbols = allProperties
+      .filter(({ name }) => !name.startsWith('__@'))
+      .sort((a, b) => (a.name < b.name ? -1 : 1));
     if (index !== undefined && symbols.length === 0) return { kind: 'record', parts };
     const depth = this.#depth;
-    let known: readonly PropertyNode[] | undefined;
+    let cachedProperties: readonly PropertyNode[] | undefined;
     const properties = (): readonly PropertyNode[] => {
-      known ??= this.#atDepth(depth, () =>
-        this.#compiler.typesOf(symbols).flatMap((one, i) => this.#property(symbols[i] as CompilerSymbol, one) ?? []),
+      cachedProperties ??= this.#atDepth(depth, () =>
+        this.#compiler
+          .typesOf(symbols)
+          .flatMap((one, i) => this.#readProperty(symbols[i] as CompilerSymbol, one) ?? []),
       );
-      return known;
+      return cachedProperties;
     };
     return { kind: 'object', parts, properties };
   }
@@ -158,32 +181,37 @@ export class TypeReader {
    * Reads one property. Returns `undefined` for `name?: never` and `name: undefined`, which never
    * have a value.
    */
-  #property(symbol: CompilerSymbol, actual: CompilerType): PropertyNode | undefined {
+  #readProperty(symbol: CompilerSymbol, actual: CompilerType): PropertyNode | undefined {
     const { api, declarationsOf } = this.#compiler;
     const { name, flags } = symbol;
-    const optional = (flags & api.SymbolFlags.Optional) !== 0;
+    const isOptional = (flags & api.SymbolFlags.Optional) !== 0;
     const type = INHERITED_NAMES.has(name)
-      ? unsendable('has a name that every object has', 'under another name')
+      ? unsendableNode('has a name that every object has', 'under another name')
       : this.read(actual);
-    if (isNever(presentPart(type)) && (optional || !isNever(type))) return undefined;
-    const [declaration, other] = declarationsOf(symbol);
-    const declared = other === undefined ? this.#locate(declaration, propertyAt) : undefined;
-    const property = { name, optional, type, declared };
-    if (declared === undefined || findUnsendable(type) !== undefined) return { ...property, preserved: 'nothing' };
-    if (declared.annotation === undefined || declaration?.type === undefined)
-      return { ...property, preserved: declared.limits.length > 0 ? 'tags' : 'nothing' };
-    const written = this.#compiler.checker.getTypeFromTypeNode(declaration.type);
-    const [before, now] = [this.#presentMembersOf(written), this.#presentMembersOf(actual)];
-    if (now.length > 0 && before.length === now.length && before.every((one) => now.includes(one)))
+    if (isNever(presentPart(type)) && (isOptional || !isNever(type))) return undefined;
+    const [declaration, secondDeclaration] = declarationsOf(symbol);
+    const declaredProperty =
+      secondDeclaration === undefined ? this.#locateDeclaration(declaration, propertyAt) : undefined;
+    const property = { name, optional: isOptional, type, declared: declaredProperty };
+    if (declaredProperty === undefined || findUnsendable(type) !== undefined)
+      return { ...property, preserved: 'nothing' };
+    if (declaredProperty.annotation === undefined || declaration?.type === undefined)
+      return { ...property, preserved: declaredProperty.limits.length > 0 ? 'tags' : 'nothing' };
+    const writtenType = this.#compiler.checker.getTypeFromTypeNode(declaration.type);
+    const [writtenMembers, now] = [this.#presentMembersOf(writtenType), this.#presentMembersOf(actual)];
+    if (now.length > 0 && writtenMembers.length === now.length && writtenMembers.every((one) => now.includes(one)))
       return { ...property, preserved: 'type' };
     const fitsTags =
-      declared.limits.length > 0 &&
+      declaredProperty.limits.length > 0 &&
       presentPart(type).parts.length > 0 &&
-      presentPart(this.read(written)).kind === presentPart(type).kind;
+      presentPart(this.read(writtenType)).kind === presentPart(type).kind;
     return { ...property, preserved: fitsTags ? 'tags' : 'nothing' };
   }
 
-  #locate<T>(declaration: CompilerNode | undefined, find: (file: DefinitionFile, offset: number) => T): T | undefined {
+  #locateDeclaration<T>(
+    declaration: CompilerNode | undefined,
+    find: (file: DefinitionFile, offset: number) => T,
+  ): T | undefined {
     if (declaration?.name === undefined) return undefined;
     const { fileName } = declaration.getSourceFile();
     const file = /\.[cm]?tsx?$/u.test(fileName) ? this.#files.load(fileName) : undefined;
@@ -196,14 +224,14 @@ export class TypeReader {
   }
 
   #membersOf(type: CompilerType): readonly CompilerType[] {
-    return this.#is(type, 'Union') ? this.#compiler.partsOf(type) : [type];
+    return this.#hasTypeFlag(type, 'Union') ? this.#compiler.partsOf(type) : [type];
   }
 
   #presentMembersOf(type: CompilerType): readonly CompilerType[] {
-    return this.#membersOf(type).filter((member) => !this.#is(member, 'Never', 'Null', 'Undefined', 'Void'));
+    return this.#membersOf(type).filter((member) => !this.#hasTypeFlag(member, 'Never', 'Null', 'Undefined', 'Void'));
   }
 
-  #is(type: CompilerType, ...flags: readonly TypeFlag[]): boolean {
+  #hasTypeFlag(type: CompilerType, ...flags: readonly TypeFlag[]): boolean {
     return flags.some((flag) => type.flags & this.#compiler.api.TypeFlags[flag]);
   }
 }
@@ -215,13 +243,17 @@ export class TypeReader {
 function mergeLiterals(nodes: readonly TypeNode[]): readonly TypeNode[] {
   const literals = nodes.filter((node) => node.kind === 'literals');
   const isBoolean = [true, false].every((value) => literals.some(({ values }) => values.includes(value)));
-  const merged = [...new Set(literals.map(({ owner }) => owner))].flatMap((owner): TypeNode[] => {
-    const all = new Set(literals.filter((node) => node.owner === owner).flatMap(({ values }) => values));
-    const values = [...all].filter((value) => !isBoolean || typeof value !== 'boolean');
+  const mergedLiterals = [...new Set(literals.map(({ owner }) => owner))].flatMap((owner): TypeNode[] => {
+    const distinctValues = new Set(literals.filter((node) => node.owner === owner).flatMap(({ values }) => values));
+    const values = [...distinctValues].filter((value) => !isBoolean || typeof value !== 'boolean');
     values.sort((a, b) => (literalText(a) < literalText(b) ? -1 : 1));
     return values.length === 0 ? [] : [{ kind: 'literals', parts: [], values, owner }];
   });
-  return [...nodes.filter(({ kind }) => kind !== 'literals'), ...merged, ...(isBoolean ? [scalarNode('boolean')] : [])];
+  return [
+    ...nodes.filter(({ kind }) => kind !== 'literals'),
+    ...mergedLiterals,
+    ...(isBoolean ? [scalarNode('boolean')] : []),
+  ];
 }
 
 function isString(node: TypeNode): boolean {
@@ -232,7 +264,7 @@ function scalarNode(name: Scalar): TypeNode {
   return { kind: 'scalar', parts: [], type: scalar(name) };
 }
 
-function unsendable(reason: string, instead = 'as plain data, such as a string or Json'): TypeNode {
+function unsendableNode(reason: string, instead = 'as plain data, such as a string or Json'): TypeNode {
   return {
     kind: 'unsendable',
     parts: [],
@@ -242,18 +274,18 @@ function unsendable(reason: string, instead = 'as plain data, such as a string o
 }
 
 /** The reason why a function cannot be sent. */
-export const IS_FUNCTION = 'is a function';
+export const IS_FUNCTION_REASON = 'is a function';
 
-const FUNCTION = unsendable(IS_FUNCTION);
+const FUNCTION_NODE = unsendableNode(IS_FUNCTION_REASON);
 
-const UNRESOLVED: TypeNode = {
+const UNRESOLVED_NODE: TypeNode = {
   kind: 'unsendable',
   parts: [],
   reason: 'has a type that TypeScript cannot resolve',
   hint: "fix the errors that 'npx tsc --noEmit --skipLibCheck false' shows for it",
 };
 
-const SCALARS: readonly (readonly [TypeFlag, Scalar])[] = [
+const SCALARS_BY_FLAG: readonly (readonly [TypeFlag, Scalar])[] = [
   ['String', 'string'],
   ['Number', 'number'],
   ['BigInt', 'bigint'],
@@ -261,4 +293,4 @@ const SCALARS: readonly (readonly [TypeFlag, Scalar])[] = [
   ['NonPrimitive', 'json'],
 ];
 
-const MAX_DEPTH = 100;
+const MAX_TYPE_DEPTH = 100;

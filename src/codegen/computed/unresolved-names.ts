@@ -16,9 +16,9 @@ export interface LocatedRefusal extends TypeRefusal {
 export class UnresolvedNames {
   readonly #compiler: Compiler;
   readonly #compilers: Compilers;
-  readonly #errors = new Map<DefinitionFile, readonly CompilerError[]>();
+  readonly #errorsByFile = new Map<DefinitionFile, readonly CompilerError[]>();
   /** Caches whether each import resolves, by its local name and file. */
-  readonly #imports = new Map<string, boolean>();
+  readonly #isResolvedByImport = new Map<string, boolean>();
   readonly #checkedSummaries = new Set<SourceSummary>();
 
   constructor(compiler: Compiler, compilers: Compilers) {
@@ -35,34 +35,34 @@ export class UnresolvedNames {
       if (this.#checkedSummaries.has(summary)) continue;
       const { file } = summary.scope;
       const failure =
-        this.#missingModule(file) ??
-        this.#circularType(summary) ??
-        summary.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
+        this.#findMissingModule(file) ??
+        this.#findCircularType(summary) ??
+        summary.uses.flatMap((use) => this.#checkName(file, use) ?? [])[0];
       if (failure !== undefined) return failure;
       this.#checkedSummaries.add(summary);
     }
     return undefined;
   }
 
-  #missingModule(file: DefinitionFile): LocatedRefusal | undefined {
-    const error = this.#errorsOf(file).find(({ code }) => MISSING_MODULE.has(code));
+  #findMissingModule(file: DefinitionFile): LocatedRefusal | undefined {
+    const error = this.#errorsOf(file).find(({ code }) => MISSING_MODULE_CODES.has(code));
     return error && toRefusal(file, error);
   }
 
-  #circularType({ scope: { file }, node }: SourceSummary): LocatedRefusal | undefined {
+  #findCircularType({ scope: { file }, node }: SourceSummary): LocatedRefusal | undefined {
     const error = this.#errorsOf(file).find(
-      ({ code, start }) => CIRCULAR.has(code) && start >= node.start && start < node.end,
+      ({ code, start }) => CIRCULAR_TYPE_CODES.has(code) && start >= node.start && start < node.end,
     );
     return error && { ...toRefusal(file, error), hint: 'annotate the type where the declaration refers to itself' };
   }
 
-  #check(file: DefinitionFile, use: NameOccurrence): LocatedRefusal | undefined {
+  #checkName(file: DefinitionFile, use: NameOccurrence): LocatedRefusal | undefined {
     const specifier = file.scope.imports.get(use.first)?.specifier;
     const error = this.#errorsOf(file).find(
       ({ code, start }) =>
         start >= use.start &&
         start < use.end &&
-        (MISSING_NAME.has(code) || (!use.isInFunction && MISSING_MEMBER.has(code))),
+        (MISSING_NAME_CODES.has(code) || (!use.isInFunction && MISSING_MEMBER_CODES.has(code))),
     );
     if (error !== undefined) return toRefusal(file, error);
     if (specifier === undefined || this.#isResolved(file, use)) return undefined;
@@ -71,7 +71,7 @@ export class UnresolvedNames {
     // allowed.
     if (isGenerated && use.isInFunction) return undefined;
     const message = `TypeScript cannot resolve '${use.first}' from '${specifier}', which a computed type needs`;
-    return { at: rangeOf(file, use), message, hint: isGenerated ? GENERATED_HINT : HINT };
+    return { at: rangeOf(file, use), message, hint: isGenerated ? GENERATED_HINT : UNRESOLVED_HINT };
   }
 
   /**
@@ -81,13 +81,13 @@ export class UnresolvedNames {
   #isResolved({ source: { path } }: DefinitionFile, { first, start }: NameOccurrence): boolean {
     const { api, checker, fileOf } = this.#compiler;
     const key = `${first} ${path}`;
-    if (!this.#imports.has(key)) {
+    if (!this.#isResolvedByImport.has(key)) {
       const node = findNode(fileOf(path), { start, end: start + first.length }, api.isIdentifier);
       const symbol = node && checker.getSymbolAtLocation(node);
       if (symbol === undefined || !(symbol.flags & api.SymbolFlags.Alias)) return true;
-      this.#imports.set(key, !checker.isUnknownSymbol(checker.getAliasedSymbol(symbol)));
+      this.#isResolvedByImport.set(key, !checker.isUnknownSymbol(checker.getAliasedSymbol(symbol)));
     }
-    return this.#imports.get(key) === true;
+    return this.#isResolvedByImport.get(key) === true;
   }
 
   /**
@@ -95,15 +95,15 @@ export class UnresolvedNames {
    * not exist yet.
    */
   #errorsOf(file: DefinitionFile): readonly CompilerError[] {
-    const known = this.#errors.get(file);
-    if (known !== undefined) return known;
+    const cachedErrors = this.#errorsByFile.get(file);
+    if (cachedErrors !== undefined) return cachedErrors;
     const { path, text } = file.source;
     const node = file.isAmbient || file.isInstalled ? undefined : this.#compiler.fileOf(path);
     const errors = (node === undefined ? [] : this.#compiler.errorsOf(node)).filter(
       ({ code, start, end }) =>
-        !MISSING_MODULE.has(code) || !this.#compilers.isGenerated(path, text.slice(start + 1, end - 1)),
+        !MISSING_MODULE_CODES.has(code) || !this.#compilers.isGenerated(path, text.slice(start + 1, end - 1)),
     );
-    this.#errors.set(file, errors);
+    this.#errorsByFile.set(file, errors);
     return errors;
   }
 }
@@ -112,18 +112,18 @@ function toRefusal(file: DefinitionFile, error: CompilerError): LocatedRefusal {
   return {
     at: rangeOf(file, error),
     message: `a computed type needs this file, where TypeScript reports: ${error.text}`,
-    hint: HINT,
+    hint: UNRESOLVED_HINT,
   };
 }
 
-const HINT = 'check the name and the path, and install or build what is missing';
+const UNRESOLVED_HINT = 'check the name and the path, and install or build what is missing';
 const GENERATED_HINT =
   'run the tool that writes that file first; if it is rpcnet-gen, import the name from where it is declared';
 
 /** TypeScript's error codes for a module, a name or a member that it cannot find. */
-const MISSING_MODULE: ReadonlySet<number> = new Set([2307, 2792, 2834, 2835]);
-const MISSING_NAME: ReadonlySet<number> = new Set([2304, 2503, 2552, 2583, 2694, 2724, 18004]);
-const MISSING_MEMBER: ReadonlySet<number> = new Set([2339, 2551]);
+const MISSING_MODULE_CODES: ReadonlySet<number> = new Set([2307, 2792, 2834, 2835]);
+const MISSING_NAME_CODES: ReadonlySet<number> = new Set([2304, 2503, 2552, 2583, 2694, 2724, 18004]);
+const MISSING_MEMBER_CODES: ReadonlySet<number> = new Set([2339, 2551]);
 
 /** TypeScript's error codes for a value that is `any` because its type depends on itself. */
-const CIRCULAR: ReadonlySet<number> = new Set([7022, 7023]);
+const CIRCULAR_TYPE_CODES: ReadonlySet<number> = new Set([7022, 7023]);

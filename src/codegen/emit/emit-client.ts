@@ -13,9 +13,9 @@ export function emitClient(file: FileWriter): void {
     file.line(`readonly #channel: ${file.runtimeType(file.isLegacy ? 'Channel' : 'ClientChannel')};`);
     file.line(`#connection: ${file.runtimeType('Client')} | undefined;`);
     file.line();
-    const example = file.isLegacy ? 'a cluster client' : '`workers.channel()`';
+    const exampleChannel = file.isLegacy ? 'a cluster client' : '`workers.channel()`';
     file.doc([
-      `@param channel makes the calls, for example a \`Client\` or ${example}. Closing this client leaves it open.`,
+      `@param channel makes the calls, for example a \`Client\` or ${exampleChannel}. Closing this client leaves it open.`,
     ]);
     file.block(`constructor(channel: ${file.runtimeType('Channel')}) {`, () =>
       file.line(`this.#channel = ${file.isLegacy ? 'channel' : file.call('expectChannel', 'channel')};`),
@@ -45,58 +45,65 @@ export function emitClient(file: FileWriter): void {
 
 function emitMethod(file: FileWriter, method: MethodModel): void {
   const { request, kind, name } = method;
-  const locals = new LocalNames([], 'signature');
-  const type = responseType(file, method);
-  const streams = kind === 'serverStreaming' || kind === 'bidirectional';
-  const result = streams ? `AsyncIterableIterator<${type}>` : `Promise<${type}>`;
+  const localNames = new LocalNames([], 'signature');
+  const responseTypeText = responseType(file, method);
+  const streamsResponse = kind === 'serverStreaming' || kind === 'bidirectional';
+  const result = streamsResponse ? `AsyncIterableIterator<${responseTypeText}>` : `Promise<${responseTypeText}>`;
   const parameters: string[] = [];
-  let argument = 'undefined';
+  let requestArgument = 'undefined';
   let options = 'options';
   /** The request type that the `resume` option of a streaming method takes and returns. */
-  let resumed = 'undefined';
+  let resumeRequestType = 'undefined';
   const upload = uploadOf(request);
   if (upload !== undefined) {
-    const entries = upload.parameters.map((parameter) => {
-      const local = locals.claim(parameter.name);
-      parameters.push(`${local}: ${file.fieldText(parameter)}`);
-      return propertyKey(parameter.name) === local ? local : `${propertyKey(parameter.name)}: ${local}`;
+    const propertyTexts = upload.parameters.map((parameter) => {
+      const localName = localNames.claim(parameter.name);
+      parameters.push(`${localName}: ${file.fieldText(parameter)}`);
+      return propertyKey(parameter.name) === localName ? localName : `${propertyKey(parameter.name)}: ${localName}`;
     });
     const { stream } = upload;
-    const local = locals.claim(stream.name);
-    const source = `${file.runtimeType('StreamSource')}<${file.typeText(stream.type)}>`;
-    parameters.push(`${local}: ${source}`);
-    argument = file.call('withParameters', `{ ${entries.join(', ')} }`, local);
-    resumed = `{ ${[...upload.parameters.map((one) => `${propertyKey(one.name)}: ${file.fieldText(one)}`), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
-    const given = [...entries, propertyKey(stream.name) === local ? local : `${propertyKey(stream.name)}: ${local}`];
-    if (streams)
+    const localName = localNames.claim(stream.name);
+    const sourceTypeText = `${file.runtimeType('StreamSource')}<${file.typeText(stream.type)}>`;
+    parameters.push(`${localName}: ${sourceTypeText}`);
+    requestArgument = file.call('withParameters', `{ ${propertyTexts.join(', ')} }`, localName);
+    resumeRequestType = `{ ${[...upload.parameters.map((one) => `${propertyKey(one.name)}: ${file.fieldText(one)}`), `${propertyKey(stream.name)}: ${sourceTypeText}`].join('; ')} }`;
+    const requestProperties = [
+      ...propertyTexts,
+      propertyKey(stream.name) === localName ? localName : `${propertyKey(stream.name)}: ${localName}`,
+    ];
+    if (streamsResponse)
       options = file.call(
         'resumingUpload',
-        `{ name: ${quote(stream.name)}, given: { ${given.join(', ')} } }`,
+        `{ name: ${quote(stream.name)}, given: { ${requestProperties.join(', ')} } }`,
         'options',
       );
   } else if (request.kind === 'stream') {
-    argument = locals.claim(request.name);
-    parameters.push(`${argument}: ${file.runtimeType('StreamSource')}<${file.typeText(request.item)}>`);
-    resumed = `typeof ${argument}`;
+    requestArgument = localNames.claim(request.name);
+    parameters.push(`${requestArgument}: ${file.runtimeType('StreamSource')}<${file.typeText(request.item)}>`);
+    resumeRequestType = `typeof ${requestArgument}`;
   } else if (request.parameters.length > 0) {
-    const entries = request.parameters.map((parameter) => {
-      const local = locals.claim(parameter.name);
-      parameters.push(`${local}${parameter.optional ? '?' : ''}: ${file.typeText(parameter.type)}`);
-      resumed = `typeof ${local}`;
-      return propertyKey(parameter.name) === local ? local : `${propertyKey(parameter.name)}: ${local}`;
+    const propertyTexts = request.parameters.map((parameter) => {
+      const localName = localNames.claim(parameter.name);
+      parameters.push(`${localName}${parameter.optional ? '?' : ''}: ${file.typeText(parameter.type)}`);
+      resumeRequestType = `typeof ${localName}`;
+      return propertyKey(parameter.name) === localName ? localName : `${propertyKey(parameter.name)}: ${localName}`;
     });
-    argument = `{ ${entries.join(', ')} }`;
-    const [first, second] = request.parameters;
-    if (second) resumed = `{ ${request.parameters.map((parameter) => memberText(file, parameter)).join('; ')} }`;
-    else if (first && streams) options = `${file.runtime('resumingBy')}(${quote(first.name)}, options)`;
+    requestArgument = `{ ${propertyTexts.join(', ')} }`;
+    const [firstParameter, secondParameter] = request.parameters;
+    if (secondParameter)
+      resumeRequestType = `{ ${request.parameters.map((parameter) => memberText(file, parameter)).join('; ')} }`;
+    else if (firstParameter && streamsResponse)
+      options = `${file.runtime('resumingBy')}(${quote(firstParameter.name)}, options)`;
   }
   parameters.push(
-    `options?: ${streams ? file.optionsType('StreamOptions', `<${resumed}, ${type}>`) : file.optionsType('CallOptions')}`,
+    `options?: ${streamsResponse ? file.optionsType('StreamOptions', `<${resumeRequestType}, ${responseTypeText}>`) : file.optionsType('CallOptions')}`,
   );
   const descriptor = propertyAccess(file.sibling(`${file.names.prefix}Methods`, 'codec'), name);
   file.doc(method.doc);
   file.block(`${propertyKey(name)}(${parameters.join(', ')}): ${result} {`, () =>
-    file.line(`return this.#channel.${streams ? 'stream' : 'unary'}(${descriptor}, ${argument}, ${options});`),
+    file.line(
+      `return this.#channel.${streamsResponse ? 'stream' : 'unary'}(${descriptor}, ${requestArgument}, ${options});`,
+    ),
   );
 }
 

@@ -9,21 +9,22 @@ import type { FileWriter } from './file-writer.ts';
 export function emitErrors(file: FileWriter, error: TypeModel): void {
   const { stem, prefix, service } = file.names;
   const { name } = service;
-  const type = file.typeText(error);
-  const bare = unwrapAlias(error);
-  const body = bare.kind === 'shape' ? bare.shape.body : undefined;
+  const errorTypeText = file.typeText(error);
+  const bareType = unwrapAlias(error);
+  const body = bareType.kind === 'shape' ? bareType.shape.body : undefined;
   if (body?.kind === 'union') {
-    emitFactories(file, body, type);
+    emitFactories(file, body, errorTypeText);
   } else {
     file.doc([`Creates a typed error of ${name}. Handlers throw it.`]);
-    const signature = `details: ${type}, options?: ${file.optionsType('TypedErrorOptions')}`;
-    file.block(`export function ${prefix}Error(${signature}): ${file.runtimeType('TypedError')}<${type}> {`, () =>
-      file.line(`return ${file.call('createTypedError', quote(`${name} failed`), 'details', 'options')};`),
+    const signature = `details: ${errorTypeText}, options?: ${file.optionsType('TypedErrorOptions')}`;
+    file.block(
+      `export function ${prefix}Error(${signature}): ${file.runtimeType('TypedError')}<${errorTypeText}> {`,
+      () => file.line(`return ${file.call('createTypedError', quote(`${name} failed`), 'details', 'options')};`),
     );
   }
   file.line();
   file.doc([`Whether an error is a typed error of ${name}. If it is, \`details\` says what happened.`]);
-  const result = `error is ${file.runtimeType('RpcError')} & { readonly details: ${type} }`;
+  const result = `error is ${file.runtimeType('RpcError')} & { readonly details: ${errorTypeText} }`;
   file.block(`export function is${stem}Error(error: unknown): ${result} {`, () => {
     const codec = `${file.sibling(`${prefix}ErrorCodec`, 'codec')} as ${file.runtimeType('Codec')}<unknown>`;
     file.line(`return ${file.call('hasDetails', 'error', codec)};`);
@@ -40,28 +41,28 @@ function emitFactories(
   const keys = factoryKeys(variants.map(({ tag }) => String(tag)));
   const options = `options?: ${file.optionsType('TypedErrorOptions')}`;
   file.doc([`Creates the typed errors of ${service.name}. Handlers throw them.`]);
-  const signatures = (): void => {
+  const emitSignatures = (): void => {
     variants.forEach(({ tag, fields }, index) => {
       const isOptional = fields.every((field) => field.optional);
-      const member = `Extract<${type}, { ${propertyKey(discriminant)}: ${literalText(tag)} }>`;
+      const variantTypeText = `Extract<${type}, { ${propertyKey(discriminant)}: ${literalText(tag)} }>`;
       const fieldsText = (): string =>
-        service.isUntyped === true ? `Omit<${member}, ${quote(discriminant)}>` : file.structText(fields);
+        service.isUntyped === true ? `Omit<${variantTypeText}, ${quote(discriminant)}>` : file.structText(fields);
       const parameters = fields.length === 0 ? options : `fields${isOptional ? '?' : ''}: ${fieldsText()}, ${options}`;
-      file.line(`readonly ${keys[index]}: (${parameters}) => ${file.runtimeType('TypedError')}<${member}>;`);
+      file.line(`readonly ${keys[index]}: (${parameters}) => ${file.runtimeType('TypedError')}<${variantTypeText}>;`);
     });
   };
-  const factories = (): void => {
+  const emitFactoryEntries = (): void => {
     variants.forEach(({ tag, fields }, index) => {
-      const [parameter, spread] = fields.length === 0 ? ['', ''] : ['fields, ', '...fields, '];
-      const details = `{ ${spread}${propertyKey(discriminant)}: ${literalText(tag)} }${service.isUntyped === true ? ` as ${file.runtimeType('Untyped')}` : ''}`;
-      const error = file.call('createTypedError', quote(`${service.name} failed: ${tag}`), details, 'options');
-      file.line(`${keys[index]}: (${parameter}options) => ${error},`);
+      const [fieldsParameter, fieldsSpread] = fields.length === 0 ? ['', ''] : ['fields, ', '...fields, '];
+      const detailsText = `{ ${fieldsSpread}${propertyKey(discriminant)}: ${literalText(tag)} }${service.isUntyped === true ? ` as ${file.runtimeType('Untyped')}` : ''}`;
+      const error = file.call('createTypedError', quote(`${service.name} failed: ${tag}`), detailsText, 'options');
+      file.line(`${keys[index]}: (${fieldsParameter}options) => ${error},`);
     });
   };
   file.branches(
     [
-      [`export const ${prefix}Error: {`, signatures],
-      ['= {', factories],
+      [`export const ${prefix}Error: {`, emitSignatures],
+      ['= {', emitFactoryEntries],
     ],
     '};',
   );
@@ -82,9 +83,9 @@ function factoryKeys(tags: readonly string[]): readonly string[] {
 
 function toCamelCase(tag: string): string {
   const words = tag.split(/[^A-Za-z0-9]+/u).filter((word) => word !== '');
-  const spelled = words.map((word) => (word === word.toUpperCase() ? word.toLowerCase() : word));
-  const joined = spelled
+  const normalizedWords = words.map((word) => (word === word.toUpperCase() ? word.toLowerCase() : word));
+  const joinedWords = normalizedWords
     .map((word, index) => word.slice(0, 1)[index === 0 ? 'toLowerCase' : 'toUpperCase']() + word.slice(1))
     .join('');
-  return joined === '' ? tag : joined;
+  return joinedWords === '' ? tag : joinedWords;
 }

@@ -1,7 +1,7 @@
 import { ERROR_CODES } from '../../base/errors/codes.ts';
 import { isTypedArrayName, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import type { Declaration } from '../definition-files.ts';
-import { docCommentBefore, TAG } from '../doc-comments.ts';
+import { DOC_TAG_PATTERN, docCommentBefore } from '../doc-comments.ts';
 import { INTEGER_RANGES } from '../integer-ranges.ts';
 import { isKnownTag } from '../lower/doc-tags.ts';
 import {
@@ -49,15 +49,17 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
       }
       const { parameters } = method.request;
       const operation = operationOf(service, method, schemas);
-      const post = {
+      const postOperation = {
         ...operation,
         requestBody: { required: true, content: { 'application/json': { schema: schemas.ofFields(parameters) } } },
       };
-      const inQuery = {
+      const getOperation = {
         operationId: `${operation.operationId}.get`,
         parameters: parameters.map((one) => queryParameter(one, schemas)),
       };
-      paths[path] = method.safe ? { get: { ...operation, ...inQuery }, post } : { post };
+      paths[path] = method.safe
+        ? { get: { ...operation, ...getOperation }, post: postOperation }
+        : { post: postOperation };
     }
   }
   const document = {
@@ -87,21 +89,21 @@ function operationOf(
 ): JsonSchema & { readonly operationId: string } {
   const { response, kind } = method;
   const schema = response && schemas.of(response);
-  const base = { $ref: '#/components/schemas/RpcError' };
+  const baseErrorSchema = { $ref: '#/components/schemas/RpcError' };
   // `allOf` is used because OpenAPI client generators drop keywords next to a `$ref`.
   const error = service.error
-    ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] }
-    : base;
-  const success =
+    ? { allOf: [baseErrorSchema, { type: 'object', properties: { details: schemas.of(service.error) } }] }
+    : baseErrorSchema;
+  const successResponse =
     kind === 'serverStreaming' || kind === 'bidirectional'
       ? { 200: eventStreamOf(schema ?? { type: 'null' }) }
       : schema && { 200: { description: 'The response', content: { 'application/json': { schema } } } };
   return {
     operationId: `${service.name}.${method.name}`,
     tags: [service.name],
-    ...textOf(method.doc),
+    ...descriptionOf(method.doc),
     responses: {
-      ...(success ?? { 204: { description: 'Done' } }),
+      ...(successResponse ?? { 204: { description: 'Done' } }),
       default: { description: 'An error', content: { 'application/json': { schema: error } } },
     },
   };
@@ -115,27 +117,31 @@ function uploadRequestOf(
   { parameters, stream }: Pick<UploadModel, 'parameters'> & { readonly stream: Pick<Field, 'name'> },
   schemas: Schemas,
 ): JsonSchema {
-  const file = { type: 'string', format: 'binary' };
-  const fields = schemas.ofFields(parameters) as {
+  const fileSchema = { type: 'string', format: 'binary' };
+  const fieldsSchema = schemas.ofFields(parameters) as {
     readonly properties: JsonSchema;
     readonly required?: readonly string[];
   };
-  const { properties, required = [] } = fields;
-  const form = { ...fields, properties: { ...properties, [stream.name]: file }, required: [...required, stream.name] };
-  const needed = required.length === 0 ? '' : ` Required either way: ${required.join(', ')}.`;
+  const { properties, required = [] } = fieldsSchema;
+  const formSchema = {
+    ...fieldsSchema,
+    properties: { ...properties, [stream.name]: fileSchema },
+    required: [...required, stream.name],
+  };
+  const requiredNote = required.length === 0 ? '' : ` Required either way: ${required.join(', ')}.`;
   return {
     parameters: parameters.map((one) => ({ ...queryParameter(one, schemas), required: false })),
     requestBody: {
-      description: `The file, with the other parameters in the query; or a form with those parameters and then the file.${needed}`,
+      description: `The file, with the other parameters in the query; or a form with those parameters and then the file.${requiredNote}`,
       required: true,
-      content: { 'application/octet-stream': { schema: file }, 'multipart/form-data': { schema: form } },
+      content: { 'application/octet-stream': { schema: fileSchema }, 'multipart/form-data': { schema: formSchema } },
     },
   };
 }
 
 function isBytes(type: TypeModel): boolean {
-  const bare = withoutLimits(type);
-  return bare.kind === 'scalar' && bare.scalar === 'bytes';
+  const bareType = withoutLimits(type);
+  return bareType.kind === 'scalar' && bareType.scalar === 'bytes';
 }
 
 /**
@@ -143,20 +149,20 @@ function isBytes(type: TypeModel): boolean {
  * single event is described by `x-itemSchema`, the extension form of OpenAPI 3.2's `itemSchema`.
  */
 function eventStreamOf(item: JsonSchema): JsonSchema {
-  const data = { type: 'string', contentMediaType: 'application/json' };
-  const event = (name: string, contentSchema: JsonSchema): JsonSchema => ({
+  const dataSchema = { type: 'string', contentMediaType: 'application/json' };
+  const eventSchema = (name: string, contentSchema: JsonSchema): JsonSchema => ({
     type: 'object',
-    properties: { event: { const: name }, data: { ...data, contentSchema } },
+    properties: { event: { const: name }, data: { ...dataSchema, contentSchema } },
     required: name === 'message' ? ['data'] : ['event', 'data'],
   });
-  const events = [
-    event('message', item),
-    event('end', { type: 'object' }),
-    event('error', { $ref: '#/components/schemas/RpcError' }),
+  const eventSchemas = [
+    eventSchema('message', item),
+    eventSchema('end', { type: 'object' }),
+    eventSchema('error', { $ref: '#/components/schemas/RpcError' }),
   ];
   return {
     description: 'Server-sent events: one for each item, with JSON as its data. The last event is `end` or `error`.',
-    content: { 'text/event-stream': { schema: { type: 'string' }, 'x-itemSchema': { oneOf: events } } },
+    content: { 'text/event-stream': { schema: { type: 'string' }, 'x-itemSchema': { oneOf: eventSchemas } } },
   };
 }
 
@@ -166,16 +172,18 @@ function eventStreamOf(item: JsonSchema): JsonSchema {
  */
 function queryParameter(field: Field, schemas: Schemas): JsonSchema {
   const { name, type, optional, doc = [] } = field;
-  const bare = withoutNull(type);
-  const isPlain = isScalar(bare.kind === 'list' || bare.kind === 'set' ? withoutNull(bare.item) : bare);
+  const bareType = withoutNull(type);
+  const isScalarOrScalarList = isScalar(
+    bareType.kind === 'list' || bareType.kind === 'set' ? withoutNull(bareType.item) : bareType,
+  );
   const schema = schemas.of(type);
-  const form = isPlain ? { schema } : { content: { 'application/json': { schema } } };
-  return { name, in: 'query', required: !optional, ...textOf(doc), ...form };
+  const schemaOrContent = isScalarOrScalarList ? { schema } : { content: { 'application/json': { schema } } };
+  return { name, in: 'query', required: !optional, ...descriptionOf(doc), ...schemaOrContent };
 }
 
 function withoutNull(type: TypeModel): TypeModel {
-  const bare = withoutLimits(type);
-  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutNull(bare.inner) : bare;
+  const bareType = withoutLimits(type);
+  return bareType.kind === 'nullable' || bareType.kind === 'undefinable' ? withoutNull(bareType.inner) : bareType;
 }
 
 function isScalar(type: TypeModel): boolean {
@@ -188,14 +196,14 @@ function isScalar(type: TypeModel): boolean {
  * Converts types to JSON schemas. Named types become entries in `components`, and are referenced.
  */
 class Schemas {
-  readonly components: Record<string, JsonSchema> = { RpcError: ERROR };
-  readonly #names = new Map<Declaration | string, string>();
-  readonly #taken = new Set(Object.keys(this.components));
+  readonly components: Record<string, JsonSchema> = { RpcError: RPC_ERROR_SCHEMA };
+  readonly #componentNames = new Map<Declaration | string, string>();
+  readonly #takenNames = new Set(Object.keys(this.components));
 
   of(type: TypeModel): JsonSchema {
     switch (type.kind) {
       case 'scalar':
-        return this.#scalar(type.scalar);
+        return this.#scalarSchemaOf(type.scalar);
       case 'literals':
         return { enum: type.values.map(literalJson) };
       case 'list':
@@ -204,54 +212,55 @@ class Schemas {
       case 'map':
         return hasTextKeys(type)
           ? { type: 'object', additionalProperties: this.of(type.value) }
-          : this.#pairs(type.key, type.value);
+          : this.#keyValuePairsSchema(type.key, type.value);
       case 'record':
         return { type: 'object', additionalProperties: this.of(type.value) };
       case 'tuple':
-        return this.#tuple(type);
+        return this.#tupleSchema(type);
       case 'nullable':
       case 'undefinable':
         return { anyOf: [this.of(type.inner), { type: 'null' }] };
       case 'choice':
         return { anyOf: type.members.map((member) => this.of(member)) };
       case 'limited':
-        return this.#limited(type);
+        return this.#limitedSchema(type);
       case 'alias':
-        return this.#alias(type);
+        return this.#aliasSchema(type);
       case 'shape':
-        return this.#component(keyOf(type.shape), type.shape.name, () => ({
-          ...this.#body(type.shape),
+        return this.#componentReference(keyOf(type.shape), type.shape.name, () => ({
+          ...this.#shapeBodySchema(type.shape),
           ...docOf(type.shape.declaration),
         }));
     }
   }
 
   ofFields(fields: readonly Field[], tag: Readonly<Record<string, JsonSchema>> = {}): JsonSchema {
-    const properties = fields.map(({ name, type, doc = [] }) => [name, { ...this.of(type), ...textOf(doc) }]);
-    const required = [...Object.keys(tag), ...fields.filter(({ optional }) => !optional).map(({ name }) => name)];
+    const properties = fields.map(({ name, type, doc = [] }) => [name, { ...this.of(type), ...descriptionOf(doc) }]);
+    const requiredNames = [...Object.keys(tag), ...fields.filter(({ optional }) => !optional).map(({ name }) => name)];
     return {
       type: 'object',
       properties: { ...tag, ...Object.fromEntries(properties) },
-      ...(required.length === 0 ? {} : { required }),
+      ...(requiredNames.length === 0 ? {} : { required: requiredNames }),
       additionalProperties: false,
     };
   }
 
-  #scalar(scalar: Scalar): JsonSchema {
-    const write = (): JsonSchema => scalarSchema(scalar, {});
-    return LONG_SCALARS.has(scalar) ? this.#component(scalar, `rpcnet.${scalar}`, write) : write();
+  #scalarSchemaOf(scalar: Scalar): JsonSchema {
+    const buildSchema = (): JsonSchema => scalarSchema(scalar, {});
+    return LONG_SCALARS.has(scalar) ? this.#componentReference(scalar, `rpcnet.${scalar}`, buildSchema) : buildSchema();
   }
 
   /**
    * Returns the schema of a type with limits. A scalar is written inline instead of being
    * referenced, because its limits change the schema, for example the pattern of a bigint.
    */
-  #limited(type: LimitedModel): JsonSchema {
-    const bare = withoutLimits(type);
-    const layers = limitsOf(type).map(({ limits }) => limits);
-    const limits = tightest(layers);
-    if (bare.kind === 'scalar') return { ...scalarSchema(bare.scalar, limits), ...patternsOf(layers) };
-    const isList = bare.kind === 'list' || bare.kind === 'set' || (bare.kind === 'map' && !hasTextKeys(bare));
+  #limitedSchema(type: LimitedModel): JsonSchema {
+    const bareType = withoutLimits(type);
+    const limitLayers = limitsOf(type).map(({ limits }) => limits);
+    const limits = tightestLimits(limitLayers);
+    if (bareType.kind === 'scalar') return { ...scalarSchema(bareType.scalar, limits), ...patternsOf(limitLayers) };
+    const isList =
+      bareType.kind === 'list' || bareType.kind === 'set' || (bareType.kind === 'map' && !hasTextKeys(bareType));
     const { minLength: least, maxLength: most } = limits;
     return {
       ...this.of(type.inner),
@@ -259,7 +268,7 @@ class Schemas {
     };
   }
 
-  #body({ body }: Shape): JsonSchema {
+  #shapeBodySchema({ body }: Shape): JsonSchema {
     if (body?.kind === 'anyOf')
       return body.members.length === 0 ? { not: {} } : { anyOf: body.members.map((member) => this.of(member)) };
     if (body?.kind === 'open') return { ...this.ofFields(body.fields), additionalProperties: this.of(body.rest) };
@@ -275,32 +284,32 @@ class Schemas {
    * Returns the schema of an alias. A generic alias is written inline, because each use is a
    * different type.
    */
-  #alias({ declaration, expression, target }: AliasModel): JsonSchema {
-    const write = (): JsonSchema => ({ ...(target && this.of(target)), ...docOf(declaration) });
+  #aliasSchema({ declaration, expression, target }: AliasModel): JsonSchema {
+    const buildSchema = (): JsonSchema => ({ ...(target && this.of(target)), ...docOf(declaration) });
     return expression === undefined && declaration !== undefined
-      ? this.#component(declaration, declaration.name, write)
-      : write();
+      ? this.#componentReference(declaration, declaration.name, buildSchema)
+      : buildSchema();
   }
 
-  #component(key: Declaration | string, name: string, write: () => JsonSchema): JsonSchema {
-    const known = this.#names.get(key) ?? claimName(this.#taken, componentName(name));
-    if (!this.#names.has(key)) {
+  #componentReference(key: Declaration | string, name: string, write: () => JsonSchema): JsonSchema {
+    const claimedName = this.#componentNames.get(key) ?? claimName(this.#takenNames, componentName(name));
+    if (!this.#componentNames.has(key)) {
       // Register the name before writing the schema, because the type may contain itself.
-      this.#names.set(key, known);
-      this.components[known] = {};
-      this.components[known] = write();
+      this.#componentNames.set(key, claimedName);
+      this.components[claimedName] = {};
+      this.components[claimedName] = write();
     }
-    return { $ref: `#/components/schemas/${known}` };
+    return { $ref: `#/components/schemas/${claimedName}` };
   }
 
-  #pairs(key: TypeModel, value: TypeModel): JsonSchema {
+  #keyValuePairsSchema(key: TypeModel, value: TypeModel): JsonSchema {
     return {
       type: 'array',
       items: { type: 'array', prefixItems: [this.of(key), this.of(value)], minItems: 2, maxItems: 2 },
     };
   }
 
-  #tuple({ items, required, rest }: TupleModel): JsonSchema {
+  #tupleSchema({ items, required, rest }: TupleModel): JsonSchema {
     const prefixItems = items.length === 0 ? {} : { prefixItems: items.map((item) => this.of(item)) };
     return {
       type: 'array',
@@ -317,18 +326,23 @@ class Schemas {
  */
 function keyOf(shape: Shape): Declaration | string {
   const { declaration, at } = shape;
-  const places = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(
+  const sourceLocations = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(
     ({ file, start }) => [file.path, start],
   );
   return (
     declaration ??
-    JSON.stringify([places, shape.name, typeText({ kind: 'shape', shape }, AS_DEFINED), bodyText(shape, AS_DEFINED)])
+    JSON.stringify([
+      sourceLocations,
+      shape.name,
+      typeText({ kind: 'shape', shape }, AS_DEFINED),
+      bodyText(shape, AS_DEFINED),
+    ])
   );
 }
 
 function hasTextKeys({ key }: Extract<TypeModel, { kind: 'map' }>): boolean {
-  const bare = withoutLimits(key);
-  return bare.kind === 'scalar' && bare.scalar === 'string';
+  const bareType = withoutLimits(key);
+  return bareType.kind === 'scalar' && bareType.scalar === 'string';
 }
 
 /**
@@ -343,17 +357,17 @@ function componentName(name: string): string {
 }
 
 /** Combines layers of limits into the strictest bounds. Patterns are left out: see `patternsOf`. */
-function tightest(layers: readonly Limits[]): Limits {
-  const pick = (key: Exclude<keyof Limits, 'pattern'>, choose: (...values: number[]) => number): Limits => {
+function tightestLimits(layers: readonly Limits[]): Limits {
+  const pickLimit = (key: Exclude<keyof Limits, 'pattern'>, choose: (...values: number[]) => number): Limits => {
     const values = layers.flatMap((limits) => limits[key] ?? []);
     return values.length === 0 ? {} : { [key]: choose(...values) };
   };
   return {
     ...(layers.some(({ pattern }) => pattern !== undefined) && { maxLength: MAX_PATTERN_LENGTH }),
-    ...pick('min', Math.max),
-    ...pick('max', Math.min),
-    ...pick('minLength', Math.max),
-    ...pick('maxLength', Math.min),
+    ...pickLimit('min', Math.max),
+    ...pickLimit('max', Math.min),
+    ...pickLimit('minLength', Math.max),
+    ...pickLimit('maxLength', Math.min),
   };
 }
 
@@ -363,13 +377,15 @@ function patternsOf(layers: readonly Limits[]): JsonSchema {
 }
 
 function docOf(declaration: Declaration | undefined): JsonSchema {
-  return declaration === undefined ? {} : textOf(docCommentBefore(declaration.file, declaration.statementStart).lines);
+  return declaration === undefined
+    ? {}
+    : descriptionOf(docCommentBefore(declaration.file, declaration.statementStart).lines);
 }
 
 /**
  * Returns the `description` (the text without tags) and the `deprecated` flag for a doc comment.
  */
-function textOf(doc: readonly string[]): JsonSchema {
+function descriptionOf(doc: readonly string[]): JsonSchema {
   const description = doc.map(withoutTags).join('\n').trim();
   return {
     ...(description === '' ? {} : { description }),
@@ -384,14 +400,14 @@ function textOf(doc: readonly string[]): JsonSchema {
 function withoutTags(line: string): string {
   const isTag = ({ index, groups }: RegExpExecArray): boolean =>
     line.slice(0, index).trim() === '' || isKnownTag(groups?.name ?? 'pattern');
-  return line.slice(0, [...line.matchAll(TAG)].find(isTag)?.index).trimEnd();
+  return line.slice(0, [...line.matchAll(DOC_TAG_PATTERN)].find(isTag)?.index).trimEnd();
 }
 
 function literalJson(value: LiteralValue): string | number | boolean {
   return typeof value === 'bigint' ? String(value) : value;
 }
 
-const ERROR: JsonSchema = {
+const RPC_ERROR_SCHEMA: JsonSchema = {
   type: 'object',
   properties: {
     code: { enum: Object.keys(ERROR_CODES) },
@@ -406,7 +422,12 @@ const ERROR: JsonSchema = {
 function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
   const { minLength, maxLength } = limits;
   if (isTypedArrayName(scalar))
-    return { type: 'array', items: scalarSchema(ITEM_SCALARS[scalar], {}), minItems: minLength, maxItems: maxLength };
+    return {
+      type: 'array',
+      items: scalarSchema(TYPED_ARRAY_SCALARS[scalar], {}),
+      minItems: minLength,
+      maxItems: maxLength,
+    };
   switch (scalar) {
     case 'string':
       return { type: 'string', minLength, maxLength };
@@ -435,11 +456,11 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
     case 'uint64':
       return bigintSchema(0n, 2n ** 64n - 1n, limits);
     default: {
-      const [least, most] = INTEGER_RANGES[scalar];
+      const [typeMin, typeMax] = INTEGER_RANGES[scalar];
       return {
         type: 'integer',
-        minimum: Math.max(least, limits.min ?? least),
-        maximum: Math.min(most, limits.max ?? most),
+        minimum: Math.max(typeMin, limits.min ?? typeMin),
+        maximum: Math.min(typeMax, limits.max ?? typeMax),
       };
     }
   }
@@ -457,20 +478,20 @@ const NON_FINITE_NUMBERS_NOTE =
  * precision, but a safe integer may also be sent as a number.
  */
 function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {
-  const from = min === undefined || (least !== undefined && min < least) ? least : BigInt(Math.ceil(min));
-  const to = max === undefined || (most !== undefined && max > most) ? most : BigInt(Math.floor(max));
+  const lowerBound = min === undefined || (least !== undefined && min < least) ? least : BigInt(Math.ceil(min));
+  const upperBound = max === undefined || (most !== undefined && max > most) ? most : BigInt(Math.floor(max));
   return {
     type: ['string', 'integer'],
-    pattern: integerPattern(from, to),
-    minimum: Math.max(Number(from ?? -Infinity), Number.MIN_SAFE_INTEGER),
-    maximum: Math.min(Number(to ?? Infinity), Number.MAX_SAFE_INTEGER),
+    pattern: integerPattern(lowerBound, upperBound),
+    minimum: Math.max(Number(lowerBound ?? -Infinity), Number.MIN_SAFE_INTEGER),
+    maximum: Math.min(Number(upperBound ?? Infinity), Number.MAX_SAFE_INTEGER),
   };
 }
 
 /** Scalars whose schemas are too long to repeat, and so become components. */
 const LONG_SCALARS: ReadonlySet<Scalar> = new Set(['bigint', 'int64', 'uint64']);
 
-const ITEM_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {
+const TYPED_ARRAY_SCALARS: Readonly<Record<TypedArrayName, Scalar>> = {
   Int8Array: 'int8',
   Uint8ClampedArray: 'uint8',
   Int16Array: 'int16',

@@ -24,14 +24,14 @@ export function emitServer(file: FileWriter): void {
   file.block(
     `export function ${prefix}Service(handler: ${stem}Handler): ${file.runtimeType('ServiceRegistration')} {`,
     () => {
-      const entries = (): void => {
+      const emitEntries = (): void => {
         for (const method of methods) emitRegistration(file, method);
       };
-      const registration = (): void => {
+      const emitRegistrationBody = (): void => {
         file.line(`name: ${quote(name)},`);
-        file.block('methods: [', entries, '],');
+        file.block('methods: [', emitEntries, '],');
       };
-      file.block('return {', registration, '};');
+      file.block('return {', emitRegistrationBody, '};');
     },
   );
   file.line();
@@ -45,45 +45,48 @@ export function emitServer(file: FileWriter): void {
 }
 
 function handlerParameters(file: FileWriter, { request }: MethodModel): string {
-  const locals = new LocalNames([], 'signature');
-  const context = `context: ${file.runtimeType('CallContext')}`;
-  const parameter = ({ name, type, optional }: Field): string =>
-    `${locals.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`;
-  if (request.kind === 'parameters') return [...request.parameters.map(parameter), context].join(', ');
+  const localNames = new LocalNames([], 'signature');
+  const contextParameter = `context: ${file.runtimeType('CallContext')}`;
+  const parameterText = ({ name, type, optional }: Field): string =>
+    `${localNames.claim(name)}: ${file.typeText(type)}${optional ? ' | undefined' : ''}`;
+  if (request.kind === 'parameters') return [...request.parameters.map(parameterText), contextParameter].join(', ');
   const upload = uploadOf(request);
-  const before = upload?.parameters.map(parameter) ?? [];
-  const stream = `${locals.claim(request.name)}: AsyncIterableIterator<${file.typeText(upload?.stream.type ?? request.item)}>`;
-  return [...before, stream, context].join(', ');
+  const leadingParameters = upload?.parameters.map(parameterText) ?? [];
+  const streamParameter = `${localNames.claim(request.name)}: AsyncIterableIterator<${file.typeText(upload?.stream.type ?? request.item)}>`;
+  return [...leadingParameters, streamParameter, contextParameter].join(', ');
 }
 
 function handlerResult(file: FileWriter, method: MethodModel): string {
-  const type = responseType(file, method);
-  const streams = method.kind === 'serverStreaming' || method.kind === 'bidirectional';
-  return streams ? `AsyncIterable<${type}>` : `Promise<${type}> | ${type}`;
+  const responseTypeText = responseType(file, method);
+  const streamsResponse = method.kind === 'serverStreaming' || method.kind === 'bidirectional';
+  return streamsResponse ? `AsyncIterable<${responseTypeText}>` : `Promise<${responseTypeText}> | ${responseTypeText}`;
 }
 
 function emitRegistration(file: FileWriter, method: MethodModel): void {
   const { kind, name, request } = method;
-  const entry = (): void => {
+  const emitEntry = (): void => {
     file.line(`kind: ${quote(kind)},`);
     file.line(`method: ${propertyAccess(file.sibling(`${file.names.prefix}Methods`, 'codec'), name)},`);
-    const call = propertyAccess('handler', name);
+    const handlerMethod = propertyAccess('handler', name);
     if (request.kind === 'stream') {
-      const values = uploadOf(request)?.parameters.map((parameter) => propertyAccess('request', parameter.name));
-      if (values !== undefined) {
+      const argumentTexts = uploadOf(request)?.parameters.map((parameter) => propertyAccess('request', parameter.name));
+      if (argumentTexts !== undefined) {
         file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) =>`);
         return file.line(
-          `  ${file.call('splitParameters', 'requests', `(request, items) => ${call}(${values.join(', ')}, items, context)`)},`,
+          `  ${file.call('splitParameters', 'requests', `(request, items) => ${handlerMethod}(${argumentTexts.join(', ')}, items, context)`)},`,
         );
       }
       return file.line(
-        `handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${call}(requests, context),`,
+        `handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${handlerMethod}(requests, context),`,
       );
     }
-    if (request.parameters.length === 0) return file.line(`handle: (_request: void, context) => ${call}(context),`);
-    const type = file.siblingType(file.names.parameters(method), 'codec');
-    const values = request.parameters.map((parameter) => propertyAccess('request', parameter.name));
-    file.line(`handle: (request: ${type}, context) => ${call}(${[...values, 'context'].join(', ')}),`);
+    if (request.parameters.length === 0)
+      return file.line(`handle: (_request: void, context) => ${handlerMethod}(context),`);
+    const parametersType = file.siblingType(file.names.parameters(method), 'codec');
+    const argumentTexts = request.parameters.map((parameter) => propertyAccess('request', parameter.name));
+    file.line(
+      `handle: (request: ${parametersType}, context) => ${handlerMethod}(${[...argumentTexts, 'context'].join(', ')}),`,
+    );
   };
-  file.block('{', entry, '},');
+  file.block('{', emitEntry, '},');
 }

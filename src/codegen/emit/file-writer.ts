@@ -56,12 +56,12 @@ export class FileWriter implements TypeNames {
 
   /** Imports a function or constant of the runtime library, and returns its local name. */
   runtime(name: string): string {
-    return this.#import(name, this.#options.runtimeModule, 'value');
+    return this.#addImport(name, this.#options.runtimeModule, 'value');
   }
 
   /** Imports a type of the runtime library, and returns its local name. */
   runtimeType(name: string): string {
-    return this.#import(name, this.#options.runtimeModule, 'type');
+    return this.#addImport(name, this.#options.runtimeModule, 'type');
   }
 
   /**
@@ -69,8 +69,8 @@ export class FileWriter implements TypeNames {
    * type.
    */
   optionsType(name: string, typeArguments = ''): string {
-    const type = `${this.runtimeType(name)}${typeArguments}`;
-    return this.isLegacy ? type : `${this.runtimeType('AllowUndefined')}<${type}>`;
+    const typeText = `${this.runtimeType(name)}${typeArguments}`;
+    return this.isLegacy ? typeText : `${this.runtimeType('AllowUndefined')}<${typeText}>`;
   }
 
   /** Imports a function of the runtime library, and returns the code that calls it. */
@@ -80,12 +80,12 @@ export class FileWriter implements TypeNames {
 
   /** Imports a value from another generated file of this service, and returns its name. */
   sibling(name: string, file: string): string {
-    return this.#import(name, this.siblingPath(file), 'value');
+    return this.#addImport(name, this.siblingPath(file), 'value');
   }
 
   /** Imports a type from another generated file of this service, and returns its name. */
   siblingType(name: string, file: string): string {
-    return this.#import(name, this.siblingPath(file), 'type');
+    return this.#addImport(name, this.siblingPath(file), 'type');
   }
 
   siblingPath(file: string): string {
@@ -169,13 +169,13 @@ export class FileWriter implements TypeNames {
   /** Adds a doc comment, unless `lines` is empty. */
   doc(lines: readonly string[]): void {
     // Escape the sequence that ends a comment, which the user's text may contain.
-    const safe = lines.map((line) => line.replaceAll('*/', '*\\/'));
-    if (safe.length <= 1) {
-      for (const line of safe) this.line(`/** ${line} */`);
+    const escapedLines = lines.map((line) => line.replaceAll('*/', '*\\/'));
+    if (escapedLines.length <= 1) {
+      for (const line of escapedLines) this.line(`/** ${line} */`);
       return;
     }
     this.line('/**');
-    for (const line of safe) this.line(line === '' ? ' *' : ` * ${line}`);
+    for (const line of escapedLines) this.line(line === '' ? ' *' : ` * ${line}`);
     this.line(' */');
   }
 
@@ -184,18 +184,23 @@ export class FileWriter implements TypeNames {
     const imports = [...this.#imports]
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .flatMap(([module, names]) => importLines(module, names));
-    const parts = [`// ${header}`, imports.join('\n'), this.#lines.join('\n').trim(), this.constants.lines.join('\n')];
-    return `${parts.filter((part) => part !== '').join('\n\n')}\n`;
+    const fileSections = [
+      `// ${header}`,
+      imports.join('\n'),
+      this.#lines.join('\n').trim(),
+      this.constants.lines.join('\n'),
+    ];
+    return `${fileSections.filter((part) => part !== '').join('\n\n')}\n`;
   }
 
-  #import(name: string, module: string, kind: Import['kind']): string {
-    const names = this.#imports.get(module) ?? new Map<string, Import>();
-    this.#imports.set(module, names);
+  #addImport(name: string, module: string, kind: Import['kind']): string {
+    const moduleImports = this.#imports.get(module) ?? new Map<string, Import>();
+    this.#imports.set(module, moduleImports);
     // If the definition has a type with the same name as a library export, the library's is
     // imported under an alias.
-    const local = module === this.#options.runtimeModule && this.names.declared.has(name) ? `Rpcnet${name}` : name;
-    if (kind === 'value' || !names.has(name)) names.set(name, { kind, local });
-    return local;
+    const localName = module === this.#options.runtimeModule && this.names.declared.has(name) ? `Rpcnet${name}` : name;
+    if (kind === 'value' || !moduleImports.has(name)) moduleImports.set(name, { kind, local: localName });
+    return localName;
   }
 }
 
@@ -226,13 +231,13 @@ interface Import {
 
 function importLines(module: string, names: ReadonlyMap<string, Import>): readonly string[] {
   const sortKey = (name: string): string => `${name.toLowerCase()} ${name}`;
-  const sorted = [...names].sort(([a], [b]) => (sortKey(a) < sortKey(b) ? -1 : 1));
-  const isTypeOnly = sorted.every(([, { kind }]) => kind === 'type');
-  const items = sorted.map(([name, { kind, local }]) => {
-    const renamed = local === name ? name : `${name} as ${local}`;
-    return kind === 'type' && !isTypeOnly ? `type ${renamed}` : renamed;
+  const sortedImports = [...names].sort(([a], [b]) => (sortKey(a) < sortKey(b) ? -1 : 1));
+  const isTypeOnly = sortedImports.every(([, { kind }]) => kind === 'type');
+  const importItems = sortedImports.map(([name, { kind, local }]) => {
+    const importSpecifier = local === name ? name : `${name} as ${local}`;
+    return kind === 'type' && !isTypeOnly ? `type ${importSpecifier}` : importSpecifier;
   });
-  return wrapItems(isTypeOnly ? 'import type { ' : 'import { ', items, ` } from ${quote(module)};`);
+  return wrapItems(isTypeOnly ? 'import type { ' : 'import { ', importItems, ` } from ${quote(module)};`);
 }
 
 /** Converts the path of a TypeScript file to an import specifier with the chosen extension. */
@@ -247,13 +252,13 @@ export function withExtension(path: string, extension: ImportExtension): string 
  * Formats a comma-separated list on one line, or with one item per line if that would be too long.
  */
 export function wrapItems(open: string, items: readonly string[], close: string): string[] {
-  const flat = `${open}${items.join(', ')}${close}`;
-  if (flat.length <= MAX_LINE) return [flat];
+  const singleLine = `${open}${items.join(', ')}${close}`;
+  if (singleLine.length <= MAX_LINE_LENGTH) return [singleLine];
   return [open.trimEnd(), ...items.map((item) => `  ${item},`), close.trimStart()];
 }
 
 /** The longest list to print on one line. It leaves space for the indentation of a class member. */
-const MAX_LINE = 130;
+const MAX_LINE_LENGTH = 130;
 
 /**
  * The constants of a generated file: the values of literal unions, and the regular expressions of
@@ -262,8 +267,8 @@ const MAX_LINE = 130;
 class Constants {
   /** The declarations of all constants. */
   readonly lines: string[] = [];
-  readonly #names = new Map<string, string>();
-  readonly #taken: Set<string>;
+  readonly #namesByKey = new Map<string, string>();
+  readonly #takenNames: Set<string>;
 
   /**
    * Creates an empty set of constants.
@@ -271,15 +276,17 @@ class Constants {
    * @param taken the names that are already in use in the same file
    */
   constructor(taken: Iterable<string>) {
-    this.#taken = new Set(taken);
+    this.#takenNames = new Set(taken);
   }
 
   /**
    * Returns the name of the constant for a list of literals. A new constant is named after `hint`.
    */
   literals(values: readonly LiteralValue[], hint: string): string {
-    const items = values.map(literalText);
-    return this.#constant(items.join(), hint, (name) => wrapItems(`const ${name} = [`, items, '] as const;'));
+    const literalTexts = values.map(literalText);
+    return this.#declareConstant(literalTexts.join(), hint, (name) =>
+      wrapItems(`const ${name} = [`, literalTexts, '] as const;'),
+    );
   }
 
   /**
@@ -289,15 +296,15 @@ class Constants {
   pattern(pattern: string, hint: string): string {
     // `RegExp.source` escapes slashes and line breaks, so the result is a valid regular expression
     // literal.
-    const code = `/${new RegExp(pattern, 'u').source}/u`;
-    return this.#constant(code, `${hint}Pattern`, (name) => [`const ${name} = ${code};`]);
+    const regExpLiteral = `/${new RegExp(pattern, 'u').source}/u`;
+    return this.#declareConstant(regExpLiteral, `${hint}Pattern`, (name) => [`const ${name} = ${regExpLiteral};`]);
   }
 
-  #constant(key: string, hint: string, declare: (name: string) => readonly string[]): string {
-    const known = this.#names.get(key);
-    if (known !== undefined) return known;
-    const name = claimName(this.#taken, toConstantCase(hint));
-    this.#names.set(key, name);
+  #declareConstant(key: string, hint: string, declare: (name: string) => readonly string[]): string {
+    const existingName = this.#namesByKey.get(key);
+    if (existingName !== undefined) return existingName;
+    const name = claimName(this.#takenNames, toConstantCase(hint));
+    this.#namesByKey.set(key, name);
     this.lines.push(...declare(name));
     return name;
   }

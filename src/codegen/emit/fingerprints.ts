@@ -18,7 +18,7 @@ import {
  */
 export class Fingerprints {
   readonly #types: LayoutTypes;
-  readonly #named = new Map<string, NamedType>();
+  readonly #namedTypes = new Map<string, NamedType>();
 
   constructor(types: LayoutTypes) {
     this.#types = types;
@@ -26,51 +26,51 @@ export class Fingerprints {
 
   of(method: MethodSchema): string {
     const hash = new Fnv1a().add(Buffer.from(`${ENCODING_VERSION}\n${method.kind}`));
-    const reached: NamedType[] = [];
-    const addLine = ({ pieces, references }: Line): void => {
+    const reachedTypes: NamedType[] = [];
+    const addLine = ({ pieces, references }: LayoutLine): void => {
       for (let i = 0; i < references.length; i++) {
         const type = references[i] as NamedType;
-        if (reached[type.number] !== type) type.number = reached.push(type) - 1;
+        if (reachedTypes[type.number] !== type) type.number = reachedTypes.push(type) - 1;
         hash.add(pieces[i] as Uint8Array).addDecimal(type.number);
       }
       hash.add(pieces[references.length] as Uint8Array);
     };
-    addLine(this.#line(method.request, 'void'));
-    addLine(this.#line(method.response, 'void'));
-    addLine(this.#line(method.error, 'never'));
-    // Hashing a line may append more types to `reached`, and this loop visits those too.
-    for (const type of reached) {
-      type.line ??= this.#line(this.#types.get(type.name), '{}');
+    addLine(this.#layoutLineOf(method.request, 'void'));
+    addLine(this.#layoutLineOf(method.response, 'void'));
+    addLine(this.#layoutLineOf(method.error, 'never'));
+    // Hashing a line may append more types to `reachedTypes`, and this loop visits those too.
+    for (const type of reachedTypes) {
+      type.line ??= this.#layoutLineOf(this.#types.get(type.name), '{}');
       addLine(type.line);
     }
     return hash.toHex();
   }
 
-  #line(type: LayoutType | undefined, none: string): Line {
+  #layoutLineOf(type: LayoutType | undefined, none: string): LayoutLine {
     if (type === undefined) return { pieces: [Buffer.from(`\n${none}`)], references: [] };
     const references: NamedType[] = [];
-    const withZeros = renameReferences(type, (name) => {
-      references.push(this.#type(name));
+    const zeroedLayout = renameReferences(type, (name) => {
+      references.push(this.#namedTypeOf(name));
       return '0';
     });
     // Print the type twice, with every reference as `0` and as `1`. The texts differ exactly at the
     // references, whatever characters the names and literals contain.
-    const text = Buffer.from(`\n${layoutText(withZeros)}`);
-    const other = Buffer.from(`\n${layoutText(renameReferences(type, () => '1'))}`);
+    const textWithZeros = Buffer.from(`\n${layoutText(zeroedLayout)}`);
+    const textWithOnes = Buffer.from(`\n${layoutText(renameReferences(type, () => '1'))}`);
     const pieces: Uint8Array[] = [];
-    let start = 0;
-    for (let at = 0; at < text.length; at++) {
-      if (text[at] === other[at]) continue;
-      pieces.push(text.subarray(start, at));
-      start = at + 1;
+    let pieceStart = 0;
+    for (let byteIndex = 0; byteIndex < textWithZeros.length; byteIndex++) {
+      if (textWithZeros[byteIndex] === textWithOnes[byteIndex]) continue;
+      pieces.push(textWithZeros.subarray(pieceStart, byteIndex));
+      pieceStart = byteIndex + 1;
     }
-    return { pieces: [...pieces, text.subarray(start)], references };
+    return { pieces: [...pieces, textWithZeros.subarray(pieceStart)], references };
   }
 
-  #type(name: string): NamedType {
-    const type = this.#named.get(name) ?? { name, number: 0, line: undefined };
-    this.#named.set(name, type);
-    return type;
+  #namedTypeOf(name: string): NamedType {
+    const namedType = this.#namedTypes.get(name) ?? { name, number: 0, line: undefined };
+    this.#namedTypes.set(name, namedType);
+    return namedType;
   }
 }
 
@@ -78,14 +78,14 @@ interface NamedType {
   readonly name: string;
   /** The type's number in the last method that used it. */
   number: number;
-  line: Line | undefined;
+  line: LayoutLine | undefined;
 }
 
 /**
  * One line of the hashed text, which begins with a newline. It is split at the references to other
  * types, so `pieces` has one more entry than `references`.
  */
-interface Line {
+interface LayoutLine {
   readonly pieces: readonly Uint8Array[];
   readonly references: readonly NamedType[];
 }
@@ -108,8 +108,8 @@ export function hash64(text: string): string {
  * bigint. The offset basis and the prime (2^40 + 0x1b3) are from RFC 9923, section 5.
  */
 class Fnv1a {
-  #high = 0xcbf2_9ce4 | 0;
-  #low = 0x8422_2325 | 0;
+  #hashHighWord = 0xcbf2_9ce4 | 0;
+  #hashLowWord = 0x8422_2325 | 0;
 
   add(bytes: Uint8Array): this {
     for (let i = 0; i < bytes.length; i++) this.#addByte(bytes[i] as number);
@@ -122,13 +122,13 @@ class Fnv1a {
   }
 
   toHex(): string {
-    return [this.#high, this.#low].map((word) => (word >>> 0).toString(16).padStart(8, '0')).join('');
+    return [this.#hashHighWord, this.#hashLowWord].map((word) => (word >>> 0).toString(16).padStart(8, '0')).join('');
   }
 
   #addByte(byte: number): void {
-    const low = this.#low ^ byte;
-    const carry = ((low >>> 16) * 0x1b3 + (((low & 0xffff) * 0x1b3) >>> 16)) >>> 16;
-    this.#high = (Math.imul(this.#high, 0x1b3) + carry + (low << 8)) | 0;
-    this.#low = Math.imul(low, 0x1b3);
+    const lowWord = this.#hashLowWord ^ byte;
+    const carry = ((lowWord >>> 16) * 0x1b3 + (((lowWord & 0xffff) * 0x1b3) >>> 16)) >>> 16;
+    this.#hashHighWord = (Math.imul(this.#hashHighWord, 0x1b3) + carry + (lowWord << 8)) | 0;
+    this.#hashLowWord = Math.imul(lowWord, 0x1b3);
   }
 }

@@ -5,33 +5,41 @@
  */
 export function integerPattern(min: bigint | undefined, max: bigint | undefined): string {
   if (min === undefined && max === undefined) return '^-?[0-9]+$';
-  const negative = naturals(max === undefined || max >= 0n ? 1n : -max, min === undefined ? undefined : -min);
-  const others = naturals(min === undefined || min < 0n ? 0n : min, max);
-  return `^(?:${[...negative.map((digits) => `-${digits}`), ...others].join('|')})$`;
+  const negativePatterns = naturalRangePatterns(
+    max === undefined || max >= 0n ? 1n : -max,
+    min === undefined ? undefined : -min,
+  );
+  const nonNegativePatterns = naturalRangePatterns(min === undefined || min < 0n ? 0n : min, max);
+  return `^(?:${[...negativePatterns.map((digits) => `-${digits}`), ...nonNegativePatterns].join('|')})$`;
 }
 
 /**
  * Covers a range of non-negative integers with patterns such as `12[3-7][0-9]{2}`, each as wide as
  * possible.
  */
-function naturals(from: bigint, to: bigint | undefined): string[] {
+function naturalRangePatterns(from: bigint, to: bigint | undefined): string[] {
   if (to === undefined) {
-    const digits = String(from).length;
-    return [...naturals(from, 10n ** BigInt(digits) - 1n), `[1-9][0-9]{${digits},}`];
+    const digitCount = String(from).length;
+    return [...naturalRangePatterns(from, 10n ** BigInt(digitCount) - 1n), `[1-9][0-9]{${digitCount},}`];
   }
-  const blocks: string[] = [];
-  for (let start = from; start <= to; ) {
-    let free = 0;
-    let size = 1n;
-    for (; start > 0n && start % (size * 10n) === 0n && start + size * 10n - 1n <= to; free++) size *= 10n;
-    const head = start / size;
-    const first = head % 10n;
-    const fitting = first + (to - start + 1n) / size - 1n;
-    const last = fitting < 9n ? fitting : 9n;
-    blocks.push(
-      `${head < 10n ? '' : head / 10n}${first === last ? first : `[${first}-${last}]`}${free === 0 ? '' : `[0-9]{${free}}`}`,
+  const blockPatterns: string[] = [];
+  for (let blockStart = from; blockStart <= to; ) {
+    let freeDigitCount = 0;
+    let blockSize = 1n;
+    for (
+      ;
+      blockStart > 0n && blockStart % (blockSize * 10n) === 0n && blockStart + blockSize * 10n - 1n <= to;
+      freeDigitCount++
+    )
+      blockSize *= 10n;
+    const leadingDigits = blockStart / blockSize;
+    const firstDigit = leadingDigits % 10n;
+    const maxFittingDigit = firstDigit + (to - blockStart + 1n) / blockSize - 1n;
+    const lastDigit = maxFittingDigit < 9n ? maxFittingDigit : 9n;
+    blockPatterns.push(
+      `${leadingDigits < 10n ? '' : leadingDigits / 10n}${firstDigit === lastDigit ? firstDigit : `[${firstDigit}-${lastDigit}]`}${freeDigitCount === 0 ? '' : `[0-9]{${freeDigitCount}}`}`,
     );
-    start += (last - first + 1n) * size;
+    blockStart += (lastDigit - firstDigit + 1n) * blockSize;
   }
-  return blocks;
+  return blockPatterns;
 }

@@ -44,8 +44,8 @@ export class ServiceNames {
 
   constructor(service: ServiceModel) {
     this.service = service;
-    const stem = service.name.replace(/Service$/u, '') || service.name;
-    this.stem = stem.slice(0, 1).toUpperCase() + stem.slice(1);
+    const nameStem = service.name.replace(/Service$/u, '') || service.name;
+    this.stem = nameStem.slice(0, 1).toUpperCase() + nameStem.slice(1);
     this.prefix = toCamelCase(this.stem);
     this.folder = toKebabCase(this.stem);
     const { shapes, aliases } = reachableFrom(service);
@@ -57,7 +57,7 @@ export class ServiceNames {
     this.aliases = aliases;
     this.declared = new Set(service.exports?.map(({ name }) => name));
     this.recursive = recursiveShapes(this.codecShapes);
-    this.#nameAll();
+    this.#assignAllNames();
   }
 
   /** Returns the `X` in the names of a shape's functions, `writeX` and `readX`. */
@@ -68,7 +68,7 @@ export class ServiceNames {
   /** Returns the names that generated files export or rely on, which a user's type cannot have. */
   reserved(): ReadonlySet<string> {
     const { stem, prefix } = this;
-    const own = [
+    const generatedNames = [
       `${stem}Client`,
       `${stem}Handler`,
       `${stem}Server`,
@@ -77,7 +77,14 @@ export class ServiceNames {
       `${prefix}Error`,
       `is${stem}Error`,
     ];
-    return new Set([...own, `${prefix}ErrorCodec`, this.typeTexts, this.shapeLayouts, DESCRIBED_TYPES, ...GLOBALS]);
+    return new Set([
+      ...generatedNames,
+      `${prefix}ErrorCodec`,
+      this.typeTexts,
+      this.shapeLayouts,
+      DESCRIBED_TYPES,
+      ...GLOBAL_NAMES,
+    ]);
   }
 
   /** The name of the generated constant that has the service's types as text, for reflection. */
@@ -99,23 +106,23 @@ export class ServiceNames {
    * Assigns unique names to shapes and parameter interfaces. Declared types choose first, so that
    * they keep their names where possible. Other names get a number if they clash.
    */
-  #nameAll(): void {
-    const taken = new Set<string>([...this.declared, ...HELPER_SUFFIXES]);
-    const used = new Set(HELPER_SUFFIXES);
+  #assignAllNames(): void {
+    const takenNames = new Set<string>([...this.declared, ...HELPER_SUFFIXES]);
+    const usedNames = new Set(HELPER_SUFFIXES);
     for (const shape of this.shapes) {
       const name = shape.declaration?.name;
       if (name === undefined) continue;
-      const free = used.has(name) ? claimName(taken, `${name}Shape`) : name;
-      this.#shapeNames.set(shape, free);
-      used.add(free);
-      taken.add(free);
+      const uniqueName = usedNames.has(name) ? claimName(takenNames, `${name}Shape`) : name;
+      this.#shapeNames.set(shape, uniqueName);
+      usedNames.add(uniqueName);
+      takenNames.add(uniqueName);
     }
     for (const method of this.service.methods) {
-      const pascal = method.name.slice(0, 1).toUpperCase() + method.name.slice(1);
-      this.#parameterNames.set(method, claimName(taken, `${pascal}Parameters`));
+      const pascalCaseName = method.name.slice(0, 1).toUpperCase() + method.name.slice(1);
+      this.#parameterNames.set(method, claimName(takenNames, `${pascalCaseName}Parameters`));
     }
     for (const shape of this.shapes) {
-      if (shape.declaration === undefined) this.#shapeNames.set(shape, claimName(taken, shape.name));
+      if (shape.declaration === undefined) this.#shapeNames.set(shape, claimName(takenNames, shape.name));
     }
   }
 }
@@ -124,7 +131,7 @@ export class ServiceNames {
 export const DESCRIBED_TYPES = 'DESCRIBED_TYPES';
 
 /** The built-in types that generated files refer to, which a user's type must not shadow. */
-const GLOBALS: readonly string[] = (
+const GLOBAL_NAMES: readonly string[] = (
   'Array AsyncIterable AsyncIterableIterator Date Extract Iterable Map NonNullable Object Omit Partial Pick Promise ReadonlyMap ReadonlySet ' +
   `Readonly Record Required Set Symbol Uint8Array ${TYPED_ARRAY_NAMES.join(' ')}`
 ).split(' ');
@@ -158,8 +165,8 @@ function toKebabCase(pascal: string): string {
  * else.
  */
 export class LocalNames {
-  readonly #taken: Set<string>;
-  readonly #reserved: ReadonlySet<string>;
+  readonly #takenNames: Set<string>;
+  readonly #reservedNames: ReadonlySet<string>;
 
   /**
    * Creates an allocator for one function.
@@ -168,14 +175,14 @@ export class LocalNames {
    * are reserved there than in the signatures of clients and handlers.
    */
   constructor(taken: Iterable<string> = [], use: 'codec' | 'signature' = 'codec') {
-    this.#taken = new Set(taken);
-    this.#reserved = use === 'codec' ? CODEC_RESERVED_WORDS : RESERVED_WORDS;
+    this.#takenNames = new Set(taken);
+    this.#reservedNames = use === 'codec' ? CODEC_RESERVED_WORDS : RESERVED_WORDS;
   }
 
   /** Returns an unused identifier that is as close to `name` as possible, and marks it as used. */
   claim(name: string): string {
-    const base = toIdentifier(name);
-    return claimName(this.#taken, this.#isReserved(base) ? `${base}_` : base);
+    const baseIdentifier = toIdentifier(name);
+    return claimName(this.#takenNames, this.#isReserved(baseIdentifier) ? `${baseIdentifier}_` : baseIdentifier);
   }
 
   /**
@@ -185,7 +192,7 @@ export class LocalNames {
    */
   #isReserved(name: string): boolean {
     return (
-      this.#reserved.has(name) ||
+      this.#reservedNames.has(name) ||
       /^(?:write|read)[A-Z]/u.test(name) ||
       /(?:Methods|Codec|Service)$/u.test(name) ||
       /^[A-Z]/u.test(name)
@@ -194,8 +201,8 @@ export class LocalNames {
 }
 
 function toIdentifier(name: string): string {
-  const joined = name.replace(/[^\w$]+(.)?/gu, (_, next: string | undefined) => next?.toUpperCase() ?? '');
-  return /^[A-Za-z_$]/u.test(joined) ? joined : `_${joined}`;
+  const camelCaseName = name.replace(/[^\w$]+(.)?/gu, (_, next: string | undefined) => next?.toUpperCase() ?? '');
+  return /^[A-Za-z_$]/u.test(camelCaseName) ? camelCaseName : `_${camelCaseName}`;
 }
 
 const RESERVED_WORDS: ReadonlySet<string> = new Set(

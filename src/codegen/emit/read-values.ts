@@ -37,8 +37,8 @@ export interface ReadPlace {
 export function emitReadFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
   const isRecursive = names.recursive.has(shape);
-  const reader = `${isEmpty(shape) ? '_reader' : 'reader'}: ${file.runtimeType('ByteReader')}${isRecursive ? ', depth: number' : ''}`;
-  file.block(`function read${names.shape(shape)}(${reader}): ${file.shapeText(shape)} {`, () => {
+  const readerParameter = `${isEmpty(shape) ? '_reader' : 'reader'}: ${file.runtimeType('ByteReader')}${isRecursive ? ', depth: number' : ''}`;
+  file.block(`function read${names.shape(shape)}(${readerParameter}): ${file.shapeText(shape)} {`, () => {
     if (isRecursive) file.line(`${file.call('checkReadDepth', 'depth')};`);
     const { body } = shape;
     if (isDescribedBody(body))
@@ -58,7 +58,7 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
 }
 
 /** The context for emitting code that reads the fields of an object. */
-interface ObjectOptions {
+interface ReadObjectOptions {
   /** The shape whose read function is being emitted, if any. */
   readonly inside?: Shape | undefined;
   /** If the object is a variant of a union, the name and value of its discriminant. */
@@ -68,60 +68,63 @@ interface ObjectOptions {
 }
 
 /** Emits statements that read fields and return the object. */
-export function emitReadFields(file: FileWriter, fields: readonly Field[], options: ObjectOptions): void {
+export function emitReadFields(file: FileWriter, fields: readonly Field[], options: ReadObjectOptions): void {
   const { inside, tag } = options;
-  const locals = new LocalNames();
-  const entries = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
-  const more = fields.filter(({ optional }) => !optional).length - FIELDS_IN_BASE_COST;
-  if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY});`);
-  const indexes = fields.filter(({ name, optional }) => !optional && isIndex(name)).length;
-  if (indexes > 0) file.line(`reader.take(${indexes * INDEX_MEMORY});`);
+  const localNames = new LocalNames();
+  const propertyTexts = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
+  const extraFieldCount = fields.filter(({ optional }) => !optional).length - FIELDS_IN_BASE_COST;
+  if (extraFieldCount > 0) file.line(`reader.take(${extraFieldCount * FIELD_MEMORY_BYTES});`);
+  const indexFieldCount = fields.filter(({ name, optional }) => !optional && isArrayIndex(name)).length;
+  if (indexFieldCount > 0) file.line(`reader.take(${indexFieldCount * INDEX_MEMORY_BYTES});`);
   for (const { name, type, optional } of fields) {
     if (optional) continue;
-    const local = locals.claim(name);
-    emitRead(file, type, { local, hint: name, locals, inside });
-    entries.push(propertyKey(name) === local ? local : `${propertyKey(name)}: ${local}`);
+    const localName = localNames.claim(name);
+    emitRead(file, type, { local: localName, hint: name, locals: localNames, inside });
+    propertyTexts.push(propertyKey(name) === localName ? localName : `${propertyKey(name)}: ${localName}`);
   }
-  const literal = entries.length === 0 ? '{}' : `{ ${entries.join(', ')} }`;
-  if (fields.some(({ optional }) => optional)) readOptionalFields(file, fields, { ...options, literal, locals });
-  else file.line(`return ${literal};`);
+  const objectLiteral = propertyTexts.length === 0 ? '{}' : `{ ${propertyTexts.join(', ')} }`;
+  if (fields.some(({ optional }) => optional))
+    readOptionalFields(file, fields, { ...options, literal: objectLiteral, locals: localNames });
+  else file.line(`return ${objectLiteral};`);
 }
 
 /**
  * Whether a property name is an array index, such as `'404'`. V8 stores such a property in an array
  * or a hash table, which takes far more memory than an ordinary field.
  */
-function isIndex(name: string): boolean {
+function isArrayIndex(name: string): boolean {
   return /^\d+$/u.test(name);
 }
 
 /**
  * Generated readers charge the memory of decoded values to a budget. The base charge for an object
- * covers this many required fields, and each further one costs `FIELD_MEMORY` bytes.
+ * covers this many required fields, and each further one costs `FIELD_MEMORY_BYTES` bytes.
  */
 const FIELDS_IN_BASE_COST = 5;
-const FIELD_MEMORY = 8;
+const FIELD_MEMORY_BYTES = 8;
 /** The bytes charged for a property whose name is an array index. `setEntry` charges the same. */
-const INDEX_MEMORY = 192;
+const INDEX_MEMORY_BYTES = 192;
 
 function readOptionalFields(
   file: FileWriter,
   fields: readonly Field[],
-  { literal, locals, ...options }: ObjectOptions & { readonly literal: string; readonly locals: LocalNames },
+  { literal, locals, ...options }: ReadObjectOptions & { readonly literal: string; readonly locals: LocalNames },
 ): void {
   const words = presenceWords(
     fields.filter(({ optional }) => optional),
     locals,
   );
   words.forEach(({ word }, index) => {
-    const previous = words[index - 1]?.word;
-    const call =
-      previous === undefined ? file.call('readPresence', 'reader') : file.call('readNextPresence', 'reader', previous);
-    file.line(`const ${word} = ${call};`);
+    const previousWord = words[index - 1]?.word;
+    const readPresenceCall =
+      previousWord === undefined
+        ? file.call('readPresence', 'reader')
+        : file.call('readNextPresence', 'reader', previousWord);
+    file.line(`const ${word} = ${readPresenceCall};`);
   });
-  const last = words.at(-1)?.word ?? '';
+  const lastWord = words.at(-1)?.word ?? '';
   file.line(`if (${words[0]?.word} === 0) return ${literal};`);
-  file.line(`if (${last} >= ${file.runtime('MORE')}) ${file.call('skipPresence', 'reader', last)};`);
+  file.line(`if (${lastWord} >= ${file.runtime('MORE')}) ${file.call('skipPresence', 'reader', lastWord)};`);
   const { inside } = options;
   const result = locals.claim('result');
   file.line(
@@ -130,15 +133,15 @@ function readOptionalFields(
   for (const { fields: present, word } of words) {
     present.forEach(({ name, type, reserved }, bit) => {
       file.block(`if ((${word} & ${2 ** bit}) !== 0) {`, () => {
-        const local = locals.claim(name);
-        emitRead(file, type, { local, hint: name, locals, inside });
+        const localName = locals.claim(name);
+        emitRead(file, type, { local: localName, hint: name, locals, inside });
         // Old programs still send a removed field, so it is read and discarded to reach the next
         // one.
-        if (reserved !== undefined) file.line(`void ${local};`);
-        else if (!isIndex(name)) file.line(`${propertyAccess(result, name)} = ${local};`);
+        if (reserved !== undefined) file.line(`void ${localName};`);
+        else if (!isArrayIndex(name)) file.line(`${propertyAccess(result, name)} = ${localName};`);
         else
           file.line(
-            `${file.call('setEntry', `${result} as { [key: string]: unknown }`, quote(name), local, 'reader')};`,
+            `${file.call('setEntry', `${result} as { [key: string]: unknown }`, quote(name), localName, 'reader')};`,
           );
       });
     });
@@ -149,49 +152,49 @@ function readOptionalFields(
 /**
  * Returns the writable type of the result object, whose optional fields are assigned one by one.
  */
-function mutableType(file: FileWriter, fields: readonly Field[], { inside, tag, typeName }: ObjectOptions): string {
+function mutableType(file: FileWriter, fields: readonly Field[], { inside, tag, typeName }: ReadObjectOptions): string {
   const isNamed = inside?.declaration !== undefined || inside?.expression?.text !== undefined;
   const name = typeName ?? (tag === undefined && inside !== undefined && isNamed ? file.shapeText(inside) : undefined);
   if (name !== undefined) return `${file.runtimeType('Mutable')}<${name}>`;
-  const present = fields.filter((field) => field.reserved === undefined);
-  return file.structText(present, tag && `${propertyKey(tag.name)}: ${literalText(tag.value)}`);
+  const presentFields = fields.filter((field) => field.reserved === undefined);
+  return file.structText(presentFields, tag && `${propertyKey(tag.name)}: ${literalText(tag.value)}`);
 }
 
 /** Emits statements that read a value into a new local variable. */
 export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): void {
   const { local, locals, hint } = place;
-  const bare = unwrapAlias(type);
-  switch (bare.kind) {
+  const bareType = unwrapAlias(type);
+  switch (bareType.kind) {
     case 'scalar': {
-      const { read, argument } = SCALAR_CALLS[bare.scalar];
+      const { read, argument } = SCALAR_CALLS[bareType.scalar];
       return file.line(`const ${local} = ${file.call(read, 'reader', ...(argument === undefined ? [] : [argument]))};`);
     }
     case 'literals':
       return file.line(
-        `const ${local} = ${file.call('readLiteral', 'reader', file.constants.literals(bare.values, hint))};`,
+        `const ${local} = ${file.call('readLiteral', 'reader', file.constants.literals(bareType.values, hint))};`,
       );
     case 'nullable':
     case 'undefinable':
-      file.line(`let ${local}: ${file.valueText(type)} = ${bare.kind === 'nullable' ? 'null' : 'undefined'};`);
+      file.line(`let ${local}: ${file.valueText(type)} = ${bareType.kind === 'nullable' ? 'null' : 'undefined'};`);
       return file.block(`if (${file.call('readBoolean', 'reader')}) {`, () => {
         const value = locals.claim(`${local}Value`);
-        emitRead(file, bare.inner, { ...place, local: value });
+        emitRead(file, bareType.inner, { ...place, local: value });
         file.line(`${local} = ${value};`);
       });
     case 'limited':
-      return readLimited(file, bare, place);
+      return readLimited(file, bareType, place);
     case 'tuple':
-      return readTuple(file, bare, place);
+      return readTuple(file, bareType, place);
     case 'choice':
-      return readChoice(file, bare, place);
+      return readChoice(file, bareType, place);
     case 'shape': {
-      const end = locals.claim('end');
-      file.line(`const ${end} = ${file.call('enterStruct', 'reader')};`);
-      file.line(`const ${local} = ${readCall(file, bare.shape, place.inside)};`);
-      return file.line(`${file.call('leaveStruct', 'reader', end)};`);
+      const endVariable = locals.claim('end');
+      file.line(`const ${endVariable} = ${file.call('enterStruct', 'reader')};`);
+      file.line(`const ${local} = ${readCall(file, bareType.shape, place.inside)};`);
+      return file.line(`${file.call('leaveStruct', 'reader', endVariable)};`);
     }
     default:
-      return readCollection(file, bare, place);
+      return readCollection(file, bareType, place);
   }
 }
 
@@ -201,20 +204,21 @@ export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): v
  */
 function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): void {
   const { local, hint } = place;
-  const inner = withoutLimits(type);
-  const refuse = (checks: readonly LimitCheck[], value: string): void => {
+  const innerType = withoutLimits(type);
+  const emitLimitChecks = (checks: readonly LimitCheck[], value: string): void => {
     for (const { isOutside, expected } of checks)
       file.line(`if (${isOutside}) throw ${file.call('receivedOutOfLimits', value, quote(expected), quote(hint))};`);
   };
-  if (!isCounted(inner)) emitRead(file, inner, place);
+  if (!isCounted(innerType)) emitRead(file, innerType, place);
   else
-    readCollection(file, inner, {
+    readCollection(file, innerType, {
       ...place,
-      checkCount: (count) => refuse(limitChecks(file, type, { local: count, hint, isCount: true }), count),
+      checkCount: (count) => emitLimitChecks(limitChecks(file, type, { local: count, hint, isCount: true }), count),
     });
   // A record is checked again after reading, because duplicate keys can leave it with fewer entries
   // than its count announced.
-  if (!isCounted(inner) || inner.kind === 'record') refuse(limitChecks(file, type, { local, hint }), local);
+  if (!isCounted(innerType) || innerType.kind === 'record')
+    emitLimitChecks(limitChecks(file, type, { local, hint }), local);
 }
 
 /** Whether the generated code reads a type's item count itself, before it reads the items. */
@@ -228,16 +232,16 @@ function isCounted(type: BareType): type is CollectionModel {
 }
 
 function isNumber(type: TypeModel): boolean {
-  const bare = unwrapAlias(type);
-  return bare.kind === 'scalar' && bare.scalar === 'number';
+  const bareType = unwrapAlias(type);
+  return bareType.kind === 'scalar' && bareType.scalar === 'number';
 }
 
 type CollectionModel = Extract<TypeModel, { kind: 'list' | 'set' | 'map' | 'record' }>;
 
 /** Returns the code that calls a shape's read function. */
 export function readCall({ names }: FileWriter, shape: Shape, inside?: Shape): string {
-  const depth = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
-  return `read${names.shape(shape)}(reader${names.recursive.has(shape) ? `, ${depth}` : ''})`;
+  const depthArgument = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
+  return `read${names.shape(shape)}(reader${names.recursive.has(shape) ? `, ${depthArgument}` : ''})`;
 }
 
 /** Emits code that reads a collection: a count, followed by the items or entries. */
@@ -252,36 +256,38 @@ function readCollection(
   // Numbers have a fixed size, so one library call reads the whole list.
   if (type.kind === 'list' && isNumber(value))
     return file.line(`const ${local} = ${file.call('readNumbers', 'reader')};`);
-  const count = locals.claim('count');
+  const countVariable = locals.claim('count');
   const index = locals.claim('i');
-  const read = (name: string, part: TypeModel): string => {
-    const element = locals.claim(name);
-    emitRead(file, part, { ...place, local: element });
-    return element;
+  const emitElementRead = (name: string, part: TypeModel): string => {
+    const elementVariable = locals.claim(name);
+    emitRead(file, part, { ...place, local: elementVariable });
+    return elementVariable;
   };
-  const itemBytes = (key === undefined ? 0 : minBytes(key)) + minBytes(value);
-  file.line(`const ${count} = reader.readCount(${[itemBytes, ...ITEM_COST[type.kind]].join(', ')});`);
-  checkCount?.(count);
-  const [declaration, store] = collectionCode(file, type, { local, count, index });
+  const minItemBytes = (key === undefined ? 0 : minBytes(key)) + minBytes(value);
+  file.line(`const ${countVariable} = reader.readCount(${[minItemBytes, ...ITEM_MEMORY_COST[type.kind]].join(', ')});`);
+  checkCount?.(countVariable);
+  const [declaration, storeCode] = collectionCode(file, type, { local, count: countVariable, index });
   file.line(declaration);
   const keyType = type.kind === 'set' ? value : type.kind === 'map' ? key : undefined;
-  const collisions = keyType !== undefined && canCollide(keyType) ? locals.claim('collisions') : undefined;
-  if (collisions !== undefined) file.line(`const ${collisions} = ${file.call('watchCollisions', 'reader', count)};`);
-  file.block(`for (let ${index} = 0; ${index} < ${count}; ${index}++) {`, () => {
-    const name = key === undefined ? '' : read('key', key);
-    if (collisions !== undefined && name !== '') file.line(`${collisions}?.check(${name});`);
-    const item = read('item', value);
-    if (collisions !== undefined && name === '') file.line(`${collisions}?.check(${item});`);
-    file.line(store(item, name));
+  const collisionsVariable = keyType !== undefined && canCollide(keyType) ? locals.claim('collisions') : undefined;
+  if (collisionsVariable !== undefined)
+    file.line(`const ${collisionsVariable} = ${file.call('watchCollisions', 'reader', countVariable)};`);
+  file.block(`for (let ${index} = 0; ${index} < ${countVariable}; ${index}++) {`, () => {
+    const name = key === undefined ? '' : emitElementRead('key', key);
+    if (collisionsVariable !== undefined && name !== '') file.line(`${collisionsVariable}?.check(${name});`);
+    const itemVariable = emitElementRead('item', value);
+    if (collisionsVariable !== undefined && name === '') file.line(`${collisionsVariable}?.check(${itemVariable});`);
+    file.line(storeCode(itemVariable, name));
   });
-  if (type.kind === 'set' || type.kind === 'map') file.line(`${file.call('checkDistinct', `${local}.size`, count)};`);
+  if (type.kind === 'set' || type.kind === 'map')
+    file.line(`${file.call('checkDistinct', `${local}.size`, countVariable)};`);
 }
 
 /**
  * The bytes of memory to charge for each item or entry, for collections that need more than an
  * array does (measured on Node 20 and 26).
  */
-const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = {
+const ITEM_MEMORY_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = {
   list: [],
   set: [40],
   map: [40],
@@ -289,7 +295,7 @@ const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = 
 };
 
 /** The bytes of memory that an empty array takes. */
-const ARRAY_MEMORY = 48;
+const ARRAY_MEMORY_BYTES = 48;
 
 /**
  * Whether a `Set` or `Map` with this key type needs protection from hash flooding, in which a peer
@@ -297,15 +303,15 @@ const ARRAY_MEMORY = 48;
  * bigint or a string.
  */
 function canCollide(type: TypeModel): boolean {
-  const bare = withoutLimits(type);
-  if (bare.kind === 'scalar') return !HARMLESS_KEYS.has(bare.scalar);
+  const bareType = withoutLimits(type);
+  if (bareType.kind === 'scalar') return !COLLISION_SAFE_SCALARS.has(bareType.scalar);
   return (
-    (bare.kind === 'nullable' || bare.kind === 'undefinable' || bare.kind === 'choice') &&
-    partsOf(bare).some(canCollide)
+    (bareType.kind === 'nullable' || bareType.kind === 'undefinable' || bareType.kind === 'choice') &&
+    partsOf(bareType).some(canCollide)
   );
 }
 
-const HARMLESS_KEYS: ReadonlySet<Scalar> = new Set(['boolean', 'bytes', 'date', 'null', 'int8', 'uint8']);
+const COLLISION_SAFE_SCALARS: ReadonlySet<Scalar> = new Set(['boolean', 'bytes', 'date', 'null', 'int8', 'uint8']);
 
 /**
  * Returns the code that declares a collection, and a function that returns the code to add an item
@@ -340,35 +346,35 @@ function collectionCode(
 function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   const { local, locals } = place;
   const { items, rest, required } = type;
-  const read = (name: string, item: TypeModel): string => {
-    const element = locals.claim(name);
-    emitRead(file, item, { ...place, local: element });
-    return element;
+  const emitElementRead = (name: string, item: TypeModel): string => {
+    const elementVariable = locals.claim(name);
+    emitRead(file, item, { ...place, local: elementVariable });
+    return elementVariable;
   };
-  const first = items.slice(0, required).map((item, index) => read(`item${index}`, item));
+  const requiredVariables = items.slice(0, required).map((item, index) => emitElementRead(`item${index}`, item));
   if (hasFixedSize(type)) {
-    file.line(`reader.take(${ARRAY_MEMORY + 8 * items.length});`);
-    return file.line(`const ${local}: ${file.valueText(type)} = [${first.join(', ')}];`);
+    file.line(`reader.take(${ARRAY_MEMORY_BYTES + 8 * items.length});`);
+    return file.line(`const ${local}: ${file.valueText(type)} = [${requiredVariables.join(', ')}];`);
   }
-  const count = locals.claim('count');
-  const list = locals.claim('items');
-  const more = items.length - required;
+  const countVariable = locals.claim('count');
+  const itemsVariable = locals.claim('items');
+  const optionalItemCount = items.length - required;
   // Charge 40 bytes for each item, because an array that grows by `push` allocates extra capacity.
-  file.line(`const ${count} = reader.readCount(1, 40);`);
-  if (rest === undefined) file.line(`${file.call('checkTupleCount', count, more)};`);
-  file.line(`const ${list}: unknown[] = [${first.join(', ')}];`);
+  file.line(`const ${countVariable} = reader.readCount(1, 40);`);
+  if (rest === undefined) file.line(`${file.call('checkTupleCount', countVariable, optionalItemCount)};`);
+  file.line(`const ${itemsVariable}: unknown[] = [${requiredVariables.join(', ')}];`);
   items.slice(required).forEach((item, index) => {
-    file.block(`if (${count} > ${index}) {`, () =>
-      file.line(`${list}.push(${read(`item${required + index}`, item)});`),
+    file.block(`if (${countVariable} > ${index}) {`, () =>
+      file.line(`${itemsVariable}.push(${emitElementRead(`item${required + index}`, item)});`),
     );
   });
   if (rest !== undefined) {
     const index = locals.claim('i');
-    file.block(`for (let ${index} = ${more}; ${index} < ${count}; ${index}++) {`, () =>
-      file.line(`${list}.push(${read('item', rest)});`),
+    file.block(`for (let ${index} = ${optionalItemCount}; ${index} < ${countVariable}; ${index}++) {`, () =>
+      file.line(`${itemsVariable}.push(${emitElementRead('item', rest)});`),
     );
   }
-  file.line(`const ${local} = ${list} as unknown as ${file.valueText(type)};`);
+  file.line(`const ${local} = ${itemsVariable} as unknown as ${file.valueText(type)};`);
 }
 
 /** Emits code that reads a `choice` union: the index of the member, followed by the value. */
@@ -397,16 +403,18 @@ function readChoice(file: FileWriter, type: Extract<TypeModel, { kind: 'choice' 
  * that always contain themselves have been refused earlier, so the recursion ends.
  */
 function minBytes(type: TypeModel): number {
-  const bare = unwrapAlias(type);
-  switch (bare.kind) {
+  const bareType = unwrapAlias(type);
+  switch (bareType.kind) {
     case 'scalar':
-      return SCALAR_CALLS[bare.scalar].minBytes;
+      return SCALAR_CALLS[bareType.scalar].minBytes;
     case 'shape':
-      return 1 + minBodyBytes(bare.shape);
+      return 1 + minBodyBytes(bareType.shape);
     case 'limited':
-      return minBytes(bare.inner);
+      return minBytes(bareType.inner);
     case 'tuple':
-      return bare.items.slice(0, bare.required).reduce((sum, item) => sum + minBytes(item), hasFixedSize(bare) ? 0 : 1);
+      return bareType.items
+        .slice(0, bareType.required)
+        .reduce((sum, item) => sum + minBytes(item), hasFixedSize(bareType) ? 0 : 1);
     default:
       return 1;
   }
@@ -414,8 +422,8 @@ function minBytes(type: TypeModel): number {
 
 function minBodyBytes({ body }: Shape): number {
   if (body?.kind !== 'struct') return 1;
-  const required = body.fields.filter((field) => !field.optional);
-  return required.reduce(
+  const requiredFields = body.fields.filter((field) => !field.optional);
+  return requiredFields.reduce(
     (sum, field) => sum + (unwrapAlias(field.type).kind === 'shape' ? 1 : minBytes(field.type)),
     0,
   );

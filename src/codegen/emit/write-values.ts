@@ -47,8 +47,8 @@ export interface WritePlace {
 export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
   const isRecursive = names.recursive.has(shape);
-  const writer = `${isEmpty(shape) ? '_writer' : 'writer'}: ${file.runtimeType('ByteWriter')}${isRecursive ? ', depth: number' : ''}`;
-  file.block(`function write${names.shape(shape)}(value: ${file.shapeText(shape)}, ${writer}): void {`, () => {
+  const writerParameter = `${isEmpty(shape) ? '_writer' : 'writer'}: ${file.runtimeType('ByteWriter')}${isRecursive ? ', depth: number' : ''}`;
+  file.block(`function write${names.shape(shape)}(value: ${file.shapeText(shape)}, ${writerParameter}): void {`, () => {
     if (isDescribedBody(shape.body))
       return file.line(`${DESCRIBED_TYPES}.write(writer, ${names.described.get(shape)}, value);`);
     if (isRecursive) file.line(`${file.call('checkWriteDepth', 'depth')};`);
@@ -63,28 +63,28 @@ export function emitWriteFunction(file: FileWriter, shape: Shape): void {
  * ones that are present.
  */
 export function emitWriteFields(file: FileWriter, fields: readonly Field[], inside?: Shape): void {
-  const locals = new LocalNames();
-  const named = fields.map((field): NamedField => ({ field, local: locals.claim(field.name) }));
-  for (const { field, local } of named) {
+  const localNames = new LocalNames();
+  const namedFields = fields.map((field): NamedField => ({ field, local: localNames.claim(field.name) }));
+  for (const { field, local } of namedFields) {
     if (field.optional) continue;
     file.line(`const ${local} = ${propertyAccess('value', field.name)};`);
-    emitWrite(file, field.type, { local, path: [quote(field.name)], locals, inside });
+    emitWrite(file, field.type, { local, path: [quote(field.name)], locals: localNames, inside });
   }
-  const optional = named.filter(({ field }) => field.optional);
-  if (optional.length > 0) writeOptionalFields(file, optional, { locals, inside });
+  const optionalFields = namedFields.filter(({ field }) => field.optional);
+  if (optionalFields.length > 0) writeOptionalFields(file, optionalFields, { locals: localNames, inside });
 }
 
 /** Emits statements that check and write the value in a local variable. */
 export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace): void {
   const { local } = place;
-  const bare = unwrapAlias(type);
-  switch (bare.kind) {
+  const bareType = unwrapAlias(type);
+  switch (bareType.kind) {
     case 'scalar':
-      return writeScalar(file, bare.scalar, place);
+      return writeScalar(file, bareType.scalar, place);
     case 'literals': {
-      const table = file.constants.literals(bare.values, hintOf(place));
+      const literalsConstant = file.constants.literals(bareType.values, constantNameHint(place));
       return file.line(
-        `if (!${file.call('writeLiteral', 'writer', table, local)}) throw ${mismatch(file, table, place)};`,
+        `if (!${file.call('writeLiteral', 'writer', literalsConstant, local)}) throw ${mismatchErrorCode(file, literalsConstant, place)};`,
       );
     }
     case 'nullable':
@@ -92,40 +92,40 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
       // One byte says whether a value follows.
       return file.branches([
         [
-          `if (${local} === ${bare.kind === 'nullable' ? 'null' : 'undefined'}) {`,
+          `if (${local} === ${bareType.kind === 'nullable' ? 'null' : 'undefined'}) {`,
           () => file.line('writer.writeUint8(0);'),
         ],
         [
           'else {',
           () => {
             file.line('writer.writeUint8(1);');
-            emitWrite(file, bare.inner, place);
+            emitWrite(file, bareType.inner, place);
           },
         ],
       ]);
     case 'limited':
-      emitWrite(file, withoutLimits(bare), place);
-      for (const { isOutside, expected } of limitChecks(file, bare, { local, hint: hintOf(place) }))
+      emitWrite(file, withoutLimits(bareType), place);
+      for (const { isOutside, expected } of limitChecks(file, bareType, { local, hint: constantNameHint(place) }))
         file.line(`if (${isOutside}) throw ${file.call('outOfLimits', local, quote(expected), ...place.path)};`);
       return;
     case 'list':
-      return writeList(file, bare.item, place);
+      return writeList(file, bareType.item, place);
     case 'set':
-      return writeSet(file, bare.item, place);
+      return writeSet(file, bareType.item, place);
     case 'map':
-      return writeMap(file, bare, place);
+      return writeMap(file, bareType, place);
     case 'record':
-      return writeRecord(file, bare.value, place);
+      return writeRecord(file, bareType.value, place);
     case 'tuple':
-      return writeTuple(file, bare, place);
+      return writeTuple(file, bareType, place);
     case 'choice':
-      return writeChoice(file, bare.members, place);
+      return writeChoice(file, bareType.members, place);
     case 'shape': {
-      const start = place.locals.claim('start');
+      const startVariable = place.locals.claim('start');
       return withErrorPath(file, place, () => {
-        file.line(`const ${start} = ${file.call('openStruct', 'writer')};`);
-        file.line(writeCall(file, bare.shape, place));
-        file.line(`${file.call('closeStruct', 'writer', start)};`);
+        file.line(`const ${startVariable} = ${file.call('openStruct', 'writer')};`);
+        file.line(writeCall(file, bareType.shape, place));
+        file.line(`${file.call('closeStruct', 'writer', startVariable)};`);
       });
     }
   }
@@ -137,8 +137,8 @@ export function writeCall(
   shape: Shape,
   { local, inside }: Pick<WritePlace, 'local' | 'inside'>,
 ): string {
-  const depth = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
-  return `write${names.shape(shape)}(${local}, writer${names.recursive.has(shape) ? `, ${depth}` : ''});`;
+  const depthArgument = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
+  return `write${names.shape(shape)}(${local}, writer${names.recursive.has(shape) ? `, ${depthArgument}` : ''});`;
 }
 
 /**
@@ -162,12 +162,14 @@ function writeUnion(
       });
     });
     file.line('default:');
-    const tags = file.constants.literals(
+    const tagsConstant = file.constants.literals(
       variants.map(({ tag }) => tag),
       `${file.names.shape(shape)}Tags`,
     );
-    const found = propertyAccess(`(value as { ${propertyKey(discriminant)}: unknown })`, discriminant);
-    file.line(`  throw ${mismatch(file, tags, { local: found, path: [quote(discriminant)] })};`);
+    const actualTagExpression = propertyAccess(`(value as { ${propertyKey(discriminant)}: unknown })`, discriminant);
+    file.line(
+      `  throw ${mismatchErrorCode(file, tagsConstant, { local: actualTagExpression, path: [quote(discriminant)] })};`,
+    );
   });
 }
 
@@ -189,8 +191,8 @@ function writeOptionalFields(
   optional: readonly NamedField[],
   { locals, inside }: Pick<WritePlace, 'locals' | 'inside'>,
 ): void {
-  const present = optional.filter(({ field }) => field.reserved === undefined);
-  for (const { field, local } of present) file.line(`const ${local} = ${propertyAccess('value', field.name)};`);
+  const presentFields = optional.filter(({ field }) => field.reserved === undefined);
+  for (const { field, local } of presentFields) file.line(`const ${local} = ${propertyAccess('value', field.name)};`);
   const words = presenceWords(optional, locals);
   for (const { fields, word } of words) {
     file.line(`let ${word} = 0;`);
@@ -201,15 +203,15 @@ function writeOptionalFields(
   // A presence word must be written if it or any later word has a bit set. The `MORE` flag in the
   // word before it tells the reader that it follows.
   words.slice(1).forEach((_, index) => {
-    const rest = words.slice(index + 1).map(({ word }) => `${word} !== 0`);
-    file.line(`if (${rest.join(' || ')}) ${words[index]?.word} += ${file.runtime('MORE')};`);
+    const laterWordTests = words.slice(index + 1).map(({ word }) => `${word} !== 0`);
+    file.line(`if (${laterWordTests.join(' || ')}) ${words[index]?.word} += ${file.runtime('MORE')};`);
   });
   file.line(`if (${words[0]?.word} === 0) return;`);
   words.forEach(({ word }, index) => {
-    const isNeeded = index === 0 ? '' : `if (${words[index - 1]?.word} >= ${file.runtime('MORE')}) `;
-    file.line(`${isNeeded}writer.writeVarint(${word});`);
+    const guardPrefix = index === 0 ? '' : `if (${words[index - 1]?.word} >= ${file.runtime('MORE')}) `;
+    file.line(`${guardPrefix}writer.writeVarint(${word});`);
   });
-  for (const { field, local } of present) {
+  for (const { field, local } of presentFields) {
     file.block(`if (${local} !== undefined) {`, () =>
       emitWrite(file, field.type, { local, path: [quote(field.name)], locals, inside }),
     );
@@ -235,10 +237,10 @@ const FIELDS_PER_WORD = 28;
 
 function writeScalar(file: FileWriter, scalar: Scalar, place: WritePlace): void {
   const { write, argument, expected } = SCALAR_CALLS[scalar];
-  const call = file.call(write, 'writer', place.local, ...(argument === undefined ? [] : [argument]));
+  const writeCallText = file.call(write, 'writer', place.local, ...(argument === undefined ? [] : [argument]));
   // An invalid value may be deep inside the JSON, so `writeJson` throws instead of returning false.
-  if (scalar === 'json') withErrorPath(file, place, () => file.line(`${call};`));
-  else refuseUnless(file, [call, expected], place);
+  if (scalar === 'json') withErrorPath(file, place, () => file.line(`${writeCallText};`));
+  else refuseUnless(file, [writeCallText, expected], place);
 }
 
 /** Emits statements inside a `try` block whose `catch` adds the current path to the error. */
@@ -255,40 +257,44 @@ function refuseUnless(
   [check, expected]: readonly [check: string, expected: string],
   place: Pick<WritePlace, 'local' | 'path'>,
 ): void {
-  file.line(`if (!${check}) throw ${mismatch(file, quote(expected), place)};`);
+  file.line(`if (!${check}) throw ${mismatchErrorCode(file, quote(expected), place)};`);
 }
 
 /** Returns the code that creates the error for a value of the wrong type. */
-function mismatch(file: FileWriter, expected: string, { local, path }: Pick<WritePlace, 'local' | 'path'>): string {
+function mismatchErrorCode(
+  file: FileWriter,
+  expected: string,
+  { local, path }: Pick<WritePlace, 'local' | 'path'>,
+): string {
   return file.call('mismatch', local, expected, ...path);
 }
 
 /** Returns the name of the field that contains a value, which is used to name a constant for it. */
-function hintOf({ path }: WritePlace): string {
+function constantNameHint({ path }: WritePlace): string {
   return path.find((part) => part.startsWith("'"))?.slice(1, -1) ?? 'values';
 }
 
 function writeList(file: FileWriter, item: TypeModel, place: WritePlace): void {
   const { local, locals } = place;
   const index = locals.claim('i');
-  const element = locals.claim('item');
+  const itemVariable = locals.claim('item');
   refuseUnless(file, [file.call('isList', local), 'an array'], place);
   file.line(`writer.writeVarint(${local}.length);`);
   file.block(`for (let ${index} = 0; ${index} < ${local}.length; ${index}++) {`, () => {
-    file.line(`const ${element} = ${local}[${index}] as ${file.valueText(item)};`);
-    emitWrite(file, item, { ...place, local: element, path: [...place.path, index] });
+    file.line(`const ${itemVariable} = ${local}[${index}] as ${file.valueText(item)};`);
+    emitWrite(file, item, { ...place, local: itemVariable, path: [...place.path, index] });
   });
 }
 
 function writeSet(file: FileWriter, item: TypeModel, place: WritePlace): void {
   const { local, locals } = place;
   const index = locals.claim('i');
-  const element = locals.claim('item');
+  const itemVariable = locals.claim('item');
   refuseUnless(file, [file.call('isSet', local), 'a Set'], place);
   file.line(`writer.writeVarint(${local}.size);`);
   file.line(`let ${index} = 0;`);
-  file.block(`for (const ${element} of ${local}) {`, () => {
-    emitWrite(file, item, { ...place, local: element, path: [...place.path, index] });
+  file.block(`for (const ${itemVariable} of ${local}) {`, () => {
+    emitWrite(file, item, { ...place, local: itemVariable, path: [...place.path, index] });
     file.line(`${index}++;`);
   });
   refuseFloat32Duplicates(file, item, place);
@@ -302,17 +308,17 @@ function writeMap(
   const { local, locals } = place;
   const index = locals.claim('i');
   const key = locals.claim('key');
-  const element = locals.claim('item');
+  const itemVariable = locals.claim('item');
   refuseUnless(file, [file.call('isMap', local), 'a Map'], place);
   file.line(`writer.writeVarint(${local}.size);`);
   file.line(`let ${index} = 0;`);
-  file.block(`for (const [${key}, ${element}] of ${local}) {`, () => {
+  file.block(`for (const [${key}, ${itemVariable}] of ${local}) {`, () => {
     emitWrite(file, keyType, { ...place, local: key, path: [...place.path, index] });
     // In an error path, a string key is more helpful than an index. The key has just been
     // validated.
-    const bare = unwrapAlias(keyType);
-    const step = bare.kind === 'scalar' && bare.scalar === 'string' ? key : index;
-    emitWrite(file, value, { ...place, local: element, path: [...place.path, step] });
+    const bareKeyType = unwrapAlias(keyType);
+    const pathStep = bareKeyType.kind === 'scalar' && bareKeyType.scalar === 'string' ? key : index;
+    emitWrite(file, value, { ...place, local: itemVariable, path: [...place.path, pathStep] });
     file.line(`${index}++;`);
   });
   refuseFloat32Duplicates(file, keyType, place);
@@ -324,10 +330,10 @@ function writeMap(
  */
 function refuseFloat32Duplicates(file: FileWriter, type: TypeModel, place: WritePlace): void {
   const hasFloat32 = (part: TypeModel): boolean => {
-    const bare = unwrapAlias(part);
-    return bare.kind === 'scalar'
-      ? bare.scalar === 'float32'
-      : WRAPPER_KINDS.has(bare.kind) && partsOf(bare).some(hasFloat32);
+    const bareType = unwrapAlias(part);
+    return bareType.kind === 'scalar'
+      ? bareType.scalar === 'float32'
+      : WRAPPER_KINDS.has(bareType.kind) && partsOf(bareType).some(hasFloat32);
   };
   if (hasFloat32(type))
     refuseUnless(
@@ -342,19 +348,19 @@ const WRAPPER_KINDS: ReadonlySet<string> = new Set(['nullable', 'undefinable', '
 
 function writeRecord(file: FileWriter, value: TypeModel, place: WritePlace): void {
   const { local, locals } = place;
-  const keys = locals.claim('keys');
+  const keysVariable = locals.claim('keys');
   const index = locals.claim('i');
   const key = locals.claim('key');
-  const element = locals.claim('item');
+  const itemVariable = locals.claim('item');
   refuseUnless(file, [file.call('isRecord', local), 'a plain object'], place);
-  file.line(`const ${keys} = Object.keys(${local});`);
-  file.line(`writer.writeVarint(${keys}.length);`);
-  file.block(`for (let ${index} = 0; ${index} < ${keys}.length; ${index}++) {`, () => {
+  file.line(`const ${keysVariable} = Object.keys(${local});`);
+  file.line(`writer.writeVarint(${keysVariable}.length);`);
+  file.block(`for (let ${index} = 0; ${index} < ${keysVariable}.length; ${index}++) {`, () => {
     const path = [...place.path, key];
-    file.line(`const ${key} = ${keys}[${index}] as string;`);
+    file.line(`const ${key} = ${keysVariable}[${index}] as string;`);
     writeScalar(file, 'string', { ...place, local: key, path });
-    file.line(`const ${element} = ${local}[${key}] as ${file.valueText(value)};`);
-    emitWrite(file, value, { ...place, local: element, path });
+    file.line(`const ${itemVariable} = ${local}[${key}] as ${file.valueText(value)};`);
+    emitWrite(file, value, { ...place, local: itemVariable, path });
   });
 }
 
@@ -365,26 +371,34 @@ function writeRecord(file: FileWriter, value: TypeModel, place: WritePlace): voi
 function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void {
   const { local, locals } = place;
   const { items, rest, required } = type;
-  const item = (index: string | number, model: TypeModel): void => {
-    const element = locals.claim(typeof index === 'number' ? `item${index}` : 'item');
-    file.line(`const ${element} = ${local}[${index}] as ${file.valueText(model)};`);
-    emitWrite(file, model, { ...place, local: element, path: [...place.path, String(index)] });
+  const emitItemWrite = (index: string | number, model: TypeModel): void => {
+    const itemVariable = locals.claim(typeof index === 'number' ? `item${index}` : 'item');
+    file.line(`const ${itemVariable} = ${local}[${index}] as ${file.valueText(model)};`);
+    emitWrite(file, model, { ...place, local: itemVariable, path: [...place.path, String(index)] });
   };
-  const max = rest === undefined ? items.length : 'Infinity';
-  refuseUnless(file, [file.call('isTuple', local, required, max), `an array of ${itemCount(type)}`], place);
-  for (const [index, model] of items.slice(0, required).entries()) item(index, model);
+  const maxItemCount = rest === undefined ? items.length : 'Infinity';
+  refuseUnless(
+    file,
+    [file.call('isTuple', local, required, maxItemCount), `an array of ${itemCountText(type)}`],
+    place,
+  );
+  for (const [index, itemType] of items.slice(0, required).entries()) emitItemWrite(index, itemType);
   if (hasFixedSize(type)) return;
-  const count = locals.claim('count');
+  const countVariable = locals.claim('count');
   // Trailing `undefined` items are dropped, except in a tuple with a rest element, where they may
   // be values.
-  file.line(`const ${count} = ${rest === undefined ? file.call('tupleLength', local, required) : `${local}.length`};`);
-  file.line(`writer.writeVarint(${required === 0 ? count : `${count} - ${required}`});`);
+  file.line(
+    `const ${countVariable} = ${rest === undefined ? file.call('tupleLength', local, required) : `${local}.length`};`,
+  );
+  file.line(`writer.writeVarint(${required === 0 ? countVariable : `${countVariable} - ${required}`});`);
   items.slice(required).forEach((model, index) => {
-    file.block(`if (${count} > ${required + index}) {`, () => item(required + index, model));
+    file.block(`if (${countVariable} > ${required + index}) {`, () => emitItemWrite(required + index, model));
   });
   if (rest === undefined) return;
   const index = locals.claim('i');
-  file.block(`for (let ${index} = ${items.length}; ${index} < ${count}; ${index}++) {`, () => item(index, rest));
+  file.block(`for (let ${index} = ${items.length}; ${index} < ${countVariable}; ${index}++) {`, () =>
+    emitItemWrite(index, rest),
+  );
 }
 
 /**
@@ -394,7 +408,7 @@ export function hasFixedSize({ items, rest, required }: TupleModel): boolean {
   return rest === undefined && required === items.length && required > 0;
 }
 
-function itemCount({ items, rest, required }: TupleModel): string {
+function itemCountText({ items, rest, required }: TupleModel): string {
   if (rest !== undefined) return `at least ${required} ${required === 1 ? 'item' : 'items'}`;
   if (required < items.length) return `${required} to ${items.length} items`;
   return `${required} ${required === 1 ? 'item' : 'items'}`;
@@ -405,23 +419,27 @@ function itemCount({ items, rest, required }: TupleModel): string {
  * the index of that member followed by the value.
  */
 function writeChoice(file: FileWriter, members: readonly TypeModel[], place: WritePlace): void {
-  const entries = members
+  const memberTests = members
     .map((member, index) => ({ member, index, ...memberTestOf(file, member, place) }))
     .sort((a, b) => a.rank - b.rank);
-  const branches = entries.map(({ member, index, test }, order): readonly [string, () => void] => [
+  const branches = memberTests.map(({ member, index, test }, order): readonly [string, () => void] => [
     `${order === 0 ? '' : 'else '}if (${test}) {`,
     () => {
       file.line(writeIndex(index));
-      const local = place.locals.claim('member');
-      file.line(`const ${local} = ${place.local} as ${file.valueText(member)};`);
-      emitWrite(file, member, { ...place, local });
+      const memberVariable = place.locals.claim('member');
+      file.line(`const ${memberVariable} = ${place.local} as ${file.valueText(member)};`);
+      emitWrite(file, member, { ...place, local: memberVariable });
     },
   ]);
-  const words = [...new Set(entries.sort((a, b) => a.index - b.index).flatMap(({ expected }) => expected))];
-  const expected = quote(
-    words.length === 1 ? (words[0] as string) : `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`,
+  const expectedTypeTexts = [
+    ...new Set(memberTests.sort((a, b) => a.index - b.index).flatMap(({ expected }) => expected)),
+  ];
+  const expectedText = quote(
+    expectedTypeTexts.length === 1
+      ? (expectedTypeTexts[0] as string)
+      : `${expectedTypeTexts.slice(0, -1).join(', ')} or ${expectedTypeTexts.at(-1)}`,
   );
-  file.branches([...branches, ['else {', () => file.line(`throw ${mismatch(file, expected, place)};`)]]);
+  file.branches([...branches, ['else {', () => file.line(`throw ${mismatchErrorCode(file, expectedText, place)};`)]]);
 }
 
 /** The run-time test that identifies the values of one union member. */
@@ -438,26 +456,30 @@ interface MemberTest {
 
 function memberTestOf(file: FileWriter, member: TypeModel, place: WritePlace): MemberTest {
   const { local } = place;
-  const bare = withoutLimits(member);
-  if (bare.kind === 'literals') {
-    const test = file.call('isLiteral', file.constants.literals(bare.values, hintOf(place)), local);
+  const bareType = withoutLimits(member);
+  if (bareType.kind === 'literals') {
+    const testCode = file.call('isLiteral', file.constants.literals(bareType.values, constantNameHint(place)), local);
     return {
-      test,
+      test: testCode,
       rank: 0,
-      expected: bare.values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value))),
+      expected: bareType.values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value))),
     };
   }
-  if (bare.kind === 'scalar') {
-    const type = bare.scalar === 'json' ? 'object' : SCALAR_TEXTS[bare.scalar];
-    const check = CLASS_CHECKS[type];
-    const other = isTypedArrayName(type)
-      ? file.call('isTypedArray', local, quote(type))
-      : `typeof ${local} === '${type}'`;
-    const test = check === undefined ? other : file.call(check, local);
-    return { test, rank: 1, expected: [SCALAR_CALLS[bare.scalar].expected] };
+  if (bareType.kind === 'scalar') {
+    const scalarTypeText = bareType.scalar === 'json' ? 'object' : SCALAR_TEXTS[bareType.scalar];
+    const checkFunction = CLASS_CHECKS[scalarTypeText];
+    const fallbackTest = isTypedArrayName(scalarTypeText)
+      ? file.call('isTypedArray', local, quote(scalarTypeText))
+      : `typeof ${local} === '${scalarTypeText}'`;
+    const testCode = checkFunction === undefined ? fallbackTest : file.call(checkFunction, local);
+    return { test: testCode, rank: 1, expected: [SCALAR_CALLS[bareType.scalar].expected] };
   }
-  const [check, expected] = COLLECTION_CHECKS[bare.kind] ?? ['isObject', 'an object'];
-  return { test: file.call(check, local), rank: check === 'isObject' ? 2 : 1, expected: [expected] };
+  const [checkFunction, expectedText] = COLLECTION_CHECKS[bareType.kind] ?? ['isObject', 'an object'];
+  return {
+    test: file.call(checkFunction, local),
+    rank: checkFunction === 'isObject' ? 2 : 1,
+    expected: [expectedText],
+  };
 }
 
 /**
@@ -496,12 +518,12 @@ interface LimitPlace {
  * checked last, because they are slow and the length limits reject long text first.
  */
 export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
-  const bare = withoutLimits(type);
-  const all = effectiveLimits(type);
+  const bareType = withoutLimits(type);
+  const limitLayers = effectiveLimits(type);
   return [
-    ...all.flatMap((limits) => rangeChecks(bare, limits, place)),
-    ...all.flatMap((limits) => lengthChecks(file, bare, { ...place, limits })),
-    ...all.flatMap(({ pattern }) => (pattern === undefined ? [] : [patternCheck(file, pattern, place)])),
+    ...limitLayers.flatMap((limits) => rangeChecks(bareType, limits, place)),
+    ...limitLayers.flatMap((limits) => lengthChecks(file, bareType, { ...place, limits })),
+    ...limitLayers.flatMap(({ pattern }) => (pattern === undefined ? [] : [patternCheck(file, pattern, place)])),
   ];
 }
 
@@ -510,14 +532,14 @@ function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace
   const isBigint = bare.kind === 'scalar' && bare.scalar !== 'json' && SCALAR_TEXTS[bare.scalar] === 'bigint';
   // A float32 is rounded when it is sent, which can move a value at the limit just outside of it.
   // So the bounds are widened to include their rounded values.
-  const round = bare.kind === 'scalar' && bare.scalar === 'float32' ? Math.fround : Number;
-  const inside = [
-    ...(min === undefined ? [] : [`${local} >= ${Math.min(min, round(min))}`]),
-    ...(max === undefined ? [] : [`${local} <= ${Math.max(max, round(max))}`]),
+  const roundToType = bare.kind === 'scalar' && bare.scalar === 'float32' ? Math.fround : Number;
+  const inRangeTests = [
+    ...(min === undefined ? [] : [`${local} >= ${Math.min(min, roundToType(min))}`]),
+    ...(max === undefined ? [] : [`${local} <= ${Math.max(max, roundToType(max))}`]),
   ];
-  const isOutside = `!(${inside.map((test) => (isBigint ? `${test}n` : test)).join(' && ')})`;
-  const range = min !== undefined && max !== undefined ? `from ${min} to ${max}` : `of ${boundText(min, max)}`;
-  return [{ isOutside, expected: `${isBigint ? 'a bigint' : 'a number'} ${range}` }];
+  const outOfRangeTest = `!(${inRangeTests.map((test) => (isBigint ? `${test}n` : test)).join(' && ')})`;
+  const rangeText = min !== undefined && max !== undefined ? `from ${min} to ${max}` : `of ${boundText(min, max)}`;
+  return [{ isOutside: outOfRangeTest, expected: `${isBigint ? 'a bigint' : 'a number'} ${rangeText}` }];
 }
 
 function lengthChecks(
@@ -528,19 +550,34 @@ function lengthChecks(
   const { local, isCount = false } = place;
   const { minLength, maxLength } = place.limits;
   if (minLength === undefined && maxLength === undefined) return [];
-  const [length, unit] = SIZES[bare.kind === 'scalar' ? bare.scalar : bare.kind] ?? ['length', 'items'];
-  const size = isCount ? local : bare.kind === 'record' ? `Object.keys(${local}).length` : `${local}.${length}`;
-  const isText = bare.kind === 'scalar' && bare.scalar === 'string';
-  const outside = [
-    minLength === undefined ? '' : isText ? file.call('isShorterThan', local, minLength) : `${size} < ${minLength}`,
-    maxLength === undefined ? '' : isText ? file.call('isLongerThan', local, maxLength) : `${size} > ${maxLength}`,
+  const [sizeProperty, sizeUnit] = SIZE_PROPERTIES[bare.kind === 'scalar' ? bare.scalar : bare.kind] ?? [
+    'length',
+    'items',
   ];
-  const range =
+  const sizeExpression = isCount
+    ? local
+    : bare.kind === 'record'
+      ? `Object.keys(${local}).length`
+      : `${local}.${sizeProperty}`;
+  const isText = bare.kind === 'scalar' && bare.scalar === 'string';
+  const outOfRangeTests = [
+    minLength === undefined
+      ? ''
+      : isText
+        ? file.call('isShorterThan', local, minLength)
+        : `${sizeExpression} < ${minLength}`,
+    maxLength === undefined
+      ? ''
+      : isText
+        ? file.call('isLongerThan', local, maxLength)
+        : `${sizeExpression} > ${maxLength}`,
+  ];
+  const rangeText =
     minLength !== undefined && maxLength !== undefined
       ? `from ${minLength} to ${maxLength}`
       : boundText(minLength, maxLength);
-  const expected = `${minLength === maxLength ? `exactly ${minLength}` : range} ${unit}`;
-  return [{ isOutside: outside.filter((test) => test !== '').join(' || '), expected }];
+  const expectedText = `${minLength === maxLength ? `exactly ${minLength}` : rangeText} ${sizeUnit}`;
+  return [{ isOutside: outOfRangeTests.filter((test) => test !== '').join(' || '), expected: expectedText }];
 }
 
 function patternCheck(file: FileWriter, pattern: string, { local, hint }: LimitPlace): LimitCheck {
@@ -555,7 +592,7 @@ function boundText(min: number | undefined, max: number | undefined): string {
 }
 
 /** For each kind of type, the property that holds its length, and the unit for error messages. */
-const SIZES: Readonly<Record<string, readonly [property: string, unit: string]>> = {
+const SIZE_PROPERTIES: Readonly<Record<string, readonly [property: string, unit: string]>> = {
   string: ['length', 'characters'],
   bytes: ['length', 'bytes'],
   list: ['length', 'items'],
@@ -580,29 +617,29 @@ interface ScalarCalls {
   readonly minBytes: number;
 }
 
-function signed(bits: number): ScalarCalls {
-  const max = 2 ** (bits - 1) - 1;
+function signedIntegerCalls(bits: number): ScalarCalls {
+  const maxValue = 2 ** (bits - 1) - 1;
   return {
     write: 'writeSigned',
     read: 'readSigned',
-    argument: max,
-    expected: `an integer from ${-max - 1} to ${max}`,
+    argument: maxValue,
+    expected: `an integer from ${-maxValue - 1} to ${maxValue}`,
     minBytes: 1,
   };
 }
 
-function unsigned(bits: number): ScalarCalls {
-  const max = 2 ** bits - 1;
+function unsignedIntegerCalls(bits: number): ScalarCalls {
+  const maxValue = 2 ** bits - 1;
   return {
     write: 'writeUnsigned',
     read: 'readUnsigned',
-    argument: max,
-    expected: `an integer from 0 to ${max}`,
+    argument: maxValue,
+    expected: `an integer from 0 to ${maxValue}`,
     minBytes: 1,
   };
 }
 
-function typedArray(name: TypedArrayName): ScalarCalls {
+function typedArrayCalls(name: TypedArrayName): ScalarCalls {
   return {
     write: 'writeTypedArray',
     read: 'readTypedArray',
@@ -621,16 +658,16 @@ export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
   date: { write: 'writeDate', read: 'readDate', expected: 'a valid Date', minBytes: 8 },
   bigint: { write: 'writeBigint', read: 'readBigint', expected: 'a bigint', minBytes: 1 },
   null: { write: 'writeNull', read: 'readNull', expected: 'null', minBytes: 1 },
-  int8: signed(8),
-  int16: signed(16),
-  int32: signed(32),
-  uint8: unsigned(8),
-  uint16: unsigned(16),
-  uint32: unsigned(32),
+  int8: signedIntegerCalls(8),
+  int16: signedIntegerCalls(16),
+  int32: signedIntegerCalls(32),
+  uint8: unsignedIntegerCalls(8),
+  uint16: unsignedIntegerCalls(16),
+  uint32: unsignedIntegerCalls(32),
   float32: { write: 'writeFloat32', read: 'readFloat32', expected: 'a number in the range of float32', minBytes: 4 },
   int64: { write: 'writeInt64', read: 'readInt64', expected: 'a bigint from -2^63 to 2^63 - 1', minBytes: 8 },
   uint64: { write: 'writeUint64', read: 'readUint64', expected: 'a bigint from 0 to 2^64 - 1', minBytes: 8 },
-  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArray(name)])) as Record<
+  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArrayCalls(name)])) as Record<
     TypedArrayName,
     ScalarCalls
   >),

@@ -45,51 +45,52 @@ export function applyLock(service: ServiceModel, orders: Orders | undefined): Lo
 class LockedModel {
   readonly #service: ServiceModel;
   readonly #orders: Orders;
-  readonly #pairs: TypePairs;
-  readonly #shapes = new Map<Shape, Shape>();
+  readonly #typePairs: TypePairs;
+  readonly #shapeCopies = new Map<Shape, Shape>();
   /** The copies of each alias, one for each distinct order, keyed by `orderText`. */
-  readonly #aliases = new Map<AliasModel, Map<string, AliasModel>>();
+  readonly #aliasCopies = new Map<AliasModel, Map<string, AliasModel>>();
 
   constructor(service: ServiceModel, orders: Orders) {
     this.#service = service;
     this.#orders = orders;
-    this.#pairs = new TypePairs(service, orders);
+    this.#typePairs = new TypePairs(service, orders);
   }
 
   apply(): LockedService {
     const { methods, error } = this.#service;
     const service = {
       ...this.#service,
-      methods: methods.map((one) => this.#method(one)),
-      error: error && this.#type(error, ERROR_PLACE),
+      methods: methods.map((one) => this.#reorderMethod(one)),
+      error: error && this.#reorderType(error, ERROR_PLACE),
     };
     const names = shapeNames(service);
     const origins = new Map<string, string>();
-    for (const [shape, copy] of this.#shapes) {
-      const place = this.#pairs.placeOf(shape);
-      if (place !== undefined) origins.set(names.get(copy) ?? copy.name, place.owner);
+    for (const [shape, shapeCopy] of this.#shapeCopies) {
+      const place = this.#typePairs.placeOf(shape);
+      if (place !== undefined) origins.set(names.get(shapeCopy) ?? shapeCopy.name, place.owner);
     }
     const schema = describeService(service);
     return { service, schema, history: this.#orders.historyBeside(schema, origins) };
   }
 
-  #method(method: MethodModel): MethodModel {
+  #reorderMethod(method: MethodModel): MethodModel {
     const { name, request, response } = method;
     return {
       ...method,
-      request: this.#request(request, Place.ofMessage(name, 'request')),
-      response: response && this.#type(response, Place.ofMessage(name, 'response')),
+      request: this.#reorderRequest(request, Place.ofMessage(name, 'request')),
+      response: response && this.#reorderType(response, Place.ofMessage(name, 'response')),
     };
   }
 
-  #request(request: RequestModel, place: Place): RequestModel {
-    if (request.kind === 'stream') return { ...request, item: this.#type(request.item, place) };
-    const { fields, wire } = this.#fields(request.parameters, place);
+  #reorderRequest(request: RequestModel, place: Place): RequestModel {
+    if (request.kind === 'stream') return { ...request, item: this.#reorderType(request.item, place) };
+    const { fields, wire } = this.#reorderFields(request.parameters, place);
     return { kind: 'parameters', parameters: fields, wire };
   }
 
-  #type(type: TypeModel, place: Place | undefined): TypeModel {
-    const part = (inner: TypeModel, index = 0): TypeModel => this.#type(inner, place?.part(type.kind, index));
+  #reorderType(type: TypeModel, place: Place | undefined): TypeModel {
+    const reorderPart = (inner: TypeModel, index = 0): TypeModel =>
+      this.#reorderType(inner, place?.part(type.kind, index));
     switch (type.kind) {
       case 'scalar':
         return type;
@@ -97,25 +98,32 @@ class LockedModel {
         return { kind: 'literals', values: inOrder(type.values, this.#orders.at(place, 'literals'), literalName) };
       case 'list':
       case 'set':
-        return { ...type, item: part(type.item) };
+        return { ...type, item: reorderPart(type.item) };
       case 'map':
-        return { ...type, key: part(type.key), value: part(type.value, 1) };
+        return { ...type, key: reorderPart(type.key), value: reorderPart(type.value, 1) };
       case 'record':
-        return { ...type, value: part(type.value) };
+        return { ...type, value: reorderPart(type.value) };
       case 'nullable':
       case 'undefinable':
       case 'limited':
-        return { ...type, inner: part(type.inner) };
+        return { ...type, inner: reorderPart(type.inner) };
       case 'choice': {
         const members = inOrder(type.members, this.#orders.at(place, 'members'), memberKindOf);
-        return { ...type, members: members.map((member) => this.#type(member, place?.member(memberKindOf(member)))) };
+        return {
+          ...type,
+          members: members.map((member) => this.#reorderType(member, place?.member(memberKindOf(member)))),
+        };
       }
       case 'tuple':
-        return { ...type, items: type.items.map(part), rest: type.rest && part(type.rest, type.items.length) };
+        return {
+          ...type,
+          items: type.items.map(reorderPart),
+          rest: type.rest && reorderPart(type.rest, type.items.length),
+        };
       case 'shape':
-        return { kind: 'shape', shape: this.#shape(type.shape) };
+        return { kind: 'shape', shape: this.#reorderShape(type.shape) };
       case 'alias':
-        return this.#alias(type, place);
+        return this.#reorderAlias(type, place);
     }
   }
 
@@ -123,31 +131,36 @@ class LockedModel {
    * Copies an alias. Each use of an alias keeps the order that the lock file has for that use. A
    * new use takes the order of the first use that is in the lock file.
    */
-  #alias(alias: AliasModel, place: Place | undefined): AliasModel {
-    const known = this.#pairs.hasOrder(alias, place) ? place : this.#pairs.placeOf(alias);
-    const copy = { ...alias, target: alias.target && this.#type(alias.target, known) };
-    const copies = this.#aliases.get(alias) ?? new Map<string, AliasModel>();
-    const order = orderText(copy);
-    if (!copies.has(order)) this.#aliases.set(alias, copies.set(order, copy));
-    return copies.get(order) ?? copy;
+  #reorderAlias(alias: AliasModel, place: Place | undefined): AliasModel {
+    const orderPlace = this.#typePairs.hasOrder(alias, place) ? place : this.#typePairs.placeOf(alias);
+    const aliasCopy = { ...alias, target: alias.target && this.#reorderType(alias.target, orderPlace) };
+    const copiesByOrder = this.#aliasCopies.get(alias) ?? new Map<string, AliasModel>();
+    const orderKey = orderText(aliasCopy);
+    if (!copiesByOrder.has(orderKey)) this.#aliasCopies.set(alias, copiesByOrder.set(orderKey, aliasCopy));
+    return copiesByOrder.get(orderKey) ?? aliasCopy;
   }
 
-  #shape(shape: Shape): Shape {
-    const known = this.#shapes.get(shape);
-    if (known !== undefined) return known;
-    const copy: Shape = { ...shape, body: undefined };
-    this.#shapes.set(shape, copy);
-    const body = this.#pairs.bodyOf(shape);
-    copy.body = body && this.#body(body, this.#pairs.placeOf(shape));
-    return copy;
+  #reorderShape(shape: Shape): Shape {
+    const existingCopy = this.#shapeCopies.get(shape);
+    if (existingCopy !== undefined) return existingCopy;
+    const shapeCopy: Shape = { ...shape, body: undefined };
+    this.#shapeCopies.set(shape, shapeCopy);
+    const body = this.#typePairs.bodyOf(shape);
+    shapeCopy.body = body && this.#reorderBody(body, this.#typePairs.placeOf(shape));
+    return shapeCopy;
   }
 
-  #body(body: ShapeBody, place: Place | undefined): ShapeBody {
+  #reorderBody(body: ShapeBody, place: Place | undefined): ShapeBody {
     // Self-describing values do not depend on positions, so there is no order to preserve.
-    if (body.kind === 'anyOf') return { ...body, members: body.members.map((member) => this.#type(member, undefined)) };
+    if (body.kind === 'anyOf')
+      return { ...body, members: body.members.map((member) => this.#reorderType(member, undefined)) };
     if (body.kind === 'open')
-      return { ...body, fields: this.#fields(body.fields, undefined).fields, rest: this.#type(body.rest, undefined) };
-    if (body.kind === 'struct') return { kind: 'struct', ...this.#fields(body.fields, place) };
+      return {
+        ...body,
+        fields: this.#reorderFields(body.fields, undefined).fields,
+        rest: this.#reorderType(body.rest, undefined),
+      };
+    if (body.kind === 'struct') return { kind: 'struct', ...this.#reorderFields(body.fields, place) };
     const { discriminant } = body;
     const variants = inOrder(body.variants, this.#orders.at(place?.field(discriminant), 'variants'), ({ tag }) =>
       literalName(tag),
@@ -156,29 +169,32 @@ class LockedModel {
       ...body,
       variants: variants.map(({ tag, fields }) => ({
         tag,
-        ...this.#fields(fields, place?.variant(discriminant, tag)),
+        ...this.#reorderFields(fields, place?.variant(discriminant, tag)),
       })),
     };
   }
 
-  #fields(fields: readonly Field[], place: Place | undefined): FieldList {
-    const typed = fields.map((field) => ({ ...field, type: this.#type(field.type, place?.field(field.name)) }));
-    return { fields: typed, wire: place && this.#wire(typed, place) };
+  #reorderFields(fields: readonly Field[], place: Place | undefined): FieldList {
+    const retypedFields = fields.map((field) => ({
+      ...field,
+      type: this.#reorderType(field.type, place?.field(field.name)),
+    }));
+    return { fields: retypedFields, wire: place && this.#fieldsInWireOrder(retypedFields, place) };
   }
 
-  #wire(fields: readonly Field[], place: Place): readonly Field[] {
-    const required = fields.filter((field) => !field.optional);
-    const optional = new Map(fields.filter((field) => field.optional).map((field) => [field.name, field]));
-    const kept = this.#orders.at(place, 'optional').map((text) => {
+  #fieldsInWireOrder(fields: readonly Field[], place: Place): readonly Field[] {
+    const requiredFields = fields.filter((field) => !field.optional);
+    const optionalFields = new Map(fields.filter((field) => field.optional).map((field) => [field.name, field]));
+    const lockedOptionalFields = this.#orders.at(place, 'optional').map((text) => {
       const field = readLayoutField(text);
-      const present = optional.get(field.name);
-      optional.delete(field.name);
-      return present ?? reservedField(field, this.#service.at);
+      const presentField = optionalFields.get(field.name);
+      optionalFields.delete(field.name);
+      return presentField ?? reservedField(field, this.#service.at);
     });
     return [
-      ...inOrder(required, this.#orders.at(place, 'required'), ({ name }) => name),
-      ...kept,
-      ...optional.values(),
+      ...inOrder(requiredFields, this.#orders.at(place, 'required'), ({ name }) => name),
+      ...lockedOptionalFields,
+      ...optionalFields.values(),
     ];
   }
 }

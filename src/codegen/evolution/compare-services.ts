@@ -33,12 +33,15 @@ export function compareServices(
   before: ReadonlyMap<string, ServiceSchema>,
   after: readonly ServiceSchema[],
 ): readonly ServiceChange[] {
-  const names = new Set(after.map((service) => service.name));
+  const serviceNames = new Set(after.map((service) => service.name));
   const changes = after.flatMap((service) => {
-    const old = before.get(service.name);
-    return old === undefined ? [wholeService('compatible', service.name, 'is a new service')] : changesOf(old, service);
+    const oldService = before.get(service.name);
+    return oldService === undefined
+      ? [wholeServiceChange('compatible', service.name, 'is a new service')]
+      : changesOf(oldService, service);
   });
-  for (const name of before.keys()) if (!names.has(name)) changes.push(wholeService('breaking', name, 'was removed'));
+  for (const name of before.keys())
+    if (!serviceNames.has(name)) changes.push(wholeServiceChange('breaking', name, 'was removed'));
   return [
     ...changes.filter(({ verdict }) => verdict === 'breaking'),
     ...changes.filter(({ verdict }) => verdict === 'compatible'),
@@ -50,31 +53,32 @@ export function compareServices(
  * from string to number`.
  */
 export function changeText({ verdict, service, methods, place, text }: ServiceChange): string {
-  const where = methods.length === 0 ? service : `${service}.${methods.join(', ')}`;
-  return `${verdict}: ${where}${place === '' ? '' : `: ${place}`} ${text}`;
+  const locationText = methods.length === 0 ? service : `${service}.${methods.join(', ')}`;
+  return `${verdict}: ${locationText}${place === '' ? '' : `: ${place}`} ${text}`;
 }
 
 function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[] {
   const changes: ServiceChange[] = [];
-  const shared = new SharedChanges(after.name);
+  const sharedChanges = new SharedChanges(after.name);
   for (const [name, method] of after.methods) {
-    const old = before.methods.get(name);
-    if (old === undefined) changes.push(wholeMethod('compatible', `${after.name}.${name}`, 'is a new method'));
+    const oldMethod = before.methods.get(name);
+    if (oldMethod === undefined)
+      changes.push(wholeMethodChange('compatible', `${after.name}.${name}`, 'is a new method'));
     else
-      shared.add(
+      sharedChanges.add(
         name,
-        compareLayouts(methodSchema(before, old), methodSchema(after, method), fallsBackToSmallerMember),
+        compareLayouts(methodSchema(before, oldMethod), methodSchema(after, method), fallsBackToSmallerMember),
       );
   }
   for (const name of before.methods.keys()) {
-    if (!after.methods.has(name)) changes.push(wholeMethod('breaking', `${after.name}.${name}`, 'was removed'));
+    if (!after.methods.has(name)) changes.push(wholeMethodChange('breaking', `${after.name}.${name}`, 'was removed'));
   }
-  const ofEnums = compareEnums(before.enums, after.enums).map((change) => ({
+  const enumChanges = compareEnums(before.enums, after.enums).map((change) => ({
     ...change,
     service: after.name,
     methods: [],
   }));
-  return [...changes, ...ofEnums, ...shared.changes()];
+  return [...changes, ...enumChanges, ...sharedChanges.changes()];
 }
 
 /**
@@ -82,11 +86,11 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
  * of methods that use the type.
  */
 class SharedChanges {
-  readonly #service: string;
-  readonly #byKey = new Map<string, { readonly difference: LayoutDifference; readonly methods: string[] }>();
+  readonly #serviceName: string;
+  readonly #differencesByKey = new Map<string, { readonly difference: LayoutDifference; readonly methods: string[] }>();
 
   constructor(service: string) {
-    this.#service = service;
+    this.#serviceName = service;
   }
 
   add(method: string, differences: readonly LayoutDifference[]): void {
@@ -96,18 +100,18 @@ class SharedChanges {
       // error type, which all methods share.
       const owner = type ?? (within === 'error' ? '' : method);
       const key = [change, owner, within, first, second].join('\n');
-      const known = this.#byKey.get(key);
-      if (known === undefined) this.#byKey.set(key, { difference, methods: [method] });
-      else if (!known.methods.includes(method)) known.methods.push(method);
+      const existingEntry = this.#differencesByKey.get(key);
+      if (existingEntry === undefined) this.#differencesByKey.set(key, { difference, methods: [method] });
+      else if (!existingEntry.methods.includes(method)) existingEntry.methods.push(method);
     }
   }
 
   changes(): ServiceChange[] {
-    return [...this.#byKey.values()].map(({ difference, methods }) => ({
+    return [...this.#differencesByKey.values()].map(({ difference, methods }) => ({
       // A partly compatible change counts as breaking, because old programs may still send a value
       // that has been removed.
       verdict: verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
-      service: this.#service,
+      service: this.#serviceName,
       methods,
       place: placeOf(difference),
       type: difference.type,
@@ -121,13 +125,20 @@ function placeOf({ type, within, path }: LayoutDifference): string {
   return within === '' || within.startsWith('(') || within.startsWith('[') ? `${type}${within}` : `${type}.${within}`;
 }
 
-function wholeService(verdict: ServiceChange['verdict'], service: string, text: string): ServiceChange {
+function wholeServiceChange(verdict: ServiceChange['verdict'], service: string, text: string): ServiceChange {
   return { verdict, service, methods: [], place: '', type: undefined, text };
 }
 
-function wholeMethod(verdict: ServiceChange['verdict'], method: string, text: string): ServiceChange {
-  const dot = method.lastIndexOf('.');
-  return { verdict, service: method.slice(0, dot), methods: [method.slice(dot + 1)], place: '', type: undefined, text };
+function wholeMethodChange(verdict: ServiceChange['verdict'], method: string, text: string): ServiceChange {
+  const lastDotIndex = method.lastIndexOf('.');
+  return {
+    verdict,
+    service: method.slice(0, lastDotIndex),
+    methods: [method.slice(lastDotIndex + 1)],
+    place: '',
+    type: undefined,
+    text,
+  };
 }
 
 /**

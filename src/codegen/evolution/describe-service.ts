@@ -36,66 +36,70 @@ export function describeWithLimits(service: ServiceModel): ServiceSchema['types'
  */
 export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
   const { shapes } = reachableFrom(service);
-  const names = new Map<Shape, string>();
-  const taken = new Set<string>();
+  const namesByShape = new Map<Shape, string>();
+  const takenNames = new Set<string>();
   for (const shape of shapes)
-    if (shape.declaration !== undefined) names.set(shape, claimName(taken, shape.declaration.name));
-  for (const shape of shapes) if (shape.declaration === undefined) names.set(shape, claimName(taken, shape.name));
-  return names;
+    if (shape.declaration !== undefined) namesByShape.set(shape, claimName(takenNames, shape.declaration.name));
+  for (const shape of shapes)
+    if (shape.declaration === undefined) namesByShape.set(shape, claimName(takenNames, shape.name));
+  return namesByShape;
 }
 
 class ServiceDescriber {
   readonly #service: ServiceModel;
-  readonly #names: ReadonlyMap<Shape, string>;
+  readonly #shapeNames: ReadonlyMap<Shape, string>;
   readonly #hasLimits: boolean;
 
   constructor(service: ServiceModel, extra?: 'limits') {
     this.#service = service;
     this.#hasLimits = extra === 'limits';
-    this.#names = shapeNames(service);
+    this.#shapeNames = shapeNames(service);
   }
 
   describe(): ServiceSchema {
     const { name, error, methods } = this.#service;
     return {
       name,
-      error: error === undefined ? undefined : this.#type(error),
-      methods: new Map(methods.map((method) => [method.name, this.#method(method)])),
-      types: new Map([...this.#names].map(([shape, shapeName]) => [shapeName, this.#shape(shape)])),
-      enums: describeEnums(this.#service, this.#names),
+      error: error === undefined ? undefined : this.#describeType(error),
+      methods: new Map(methods.map((method) => [method.name, this.#describeMethod(method)])),
+      types: new Map([...this.#shapeNames].map(([shape, shapeName]) => [shapeName, this.#describeShape(shape)])),
+      enums: describeEnums(this.#service, this.#shapeNames),
     };
   }
 
-  #method({ kind, request, response }: MethodModel): ServiceMethod {
+  #describeMethod({ kind, request, response }: MethodModel): ServiceMethod {
     return {
       kind,
       request:
         request.kind === 'stream'
-          ? this.#type(request.item)
-          : { kind: 'struct', fields: this.#fields(wireFields({ fields: request.parameters, wire: request.wire })) },
-      response: response === undefined ? undefined : this.#type(response),
+          ? this.#describeType(request.item)
+          : {
+              kind: 'struct',
+              fields: this.#describeFields(wireFields({ fields: request.parameters, wire: request.wire })),
+            },
+      response: response === undefined ? undefined : this.#describeType(response),
     };
   }
 
-  #type(type: TypeModel): LayoutType {
-    const bare = unwrapAlias(type);
-    switch (bare.kind) {
+  #describeType(type: TypeModel): LayoutType {
+    const bareType = unwrapAlias(type);
+    switch (bareType.kind) {
       case 'scalar':
-        return { kind: 'scalar', name: bare.scalar };
+        return { kind: 'scalar', name: bareType.scalar };
       case 'literals':
-        return { kind: 'literals', values: bare.values };
+        return { kind: 'literals', values: bareType.values };
       case 'tuple':
-        return this.#tuple(bare);
+        return this.#describeTuple(bareType);
       case 'limited':
-        return this.#hasLimits ? this.#limited(bare) : this.#type(bare.inner);
+        return this.#hasLimits ? this.#describeLimited(bareType) : this.#describeType(bareType.inner);
       case 'shape':
-        return { kind: 'reference', name: this.#names.get(bare.shape) ?? bare.shape.name };
+        return { kind: 'reference', name: this.#shapeNames.get(bareType.shape) ?? bareType.shape.name };
       default:
-        return this.#composite(bare.kind, partsOf(bare));
+        return this.#describeComposite(bareType.kind, partsOf(bareType));
     }
   }
 
-  #limited(type: LimitedModel): LayoutType {
+  #describeLimited(type: LimitedModel): LayoutType {
     const limits = effectiveLimits(type).flatMap((layer) => Object.entries(layer) as [string, number | string][]);
     // Patterns are checked last, because they are slow and the length limits reject long text
     // first.
@@ -104,45 +108,45 @@ class ServiceDescriber {
       limit.map((value) => ({ kind: 'literals', values: [value] }));
     return limits.reduce<LayoutType>(
       (inner, limit) => ({ kind: 'composite', name: 'limit', parts: [inner, ...literals(limit)] }),
-      this.#type(withoutLimits(type)),
+      this.#describeType(withoutLimits(type)),
     );
   }
 
-  #composite(name: string, parts: readonly TypeModel[]): LayoutType {
-    return { kind: 'composite', name, parts: parts.map((part) => this.#type(part)) };
+  #describeComposite(name: string, parts: readonly TypeModel[]): LayoutType {
+    return { kind: 'composite', name, parts: parts.map((part) => this.#describeType(part)) };
   }
 
-  #tuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): LayoutType {
+  #describeTuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): LayoutType {
     const parts = items.map((item, index) =>
-      index < required ? this.#type(item) : this.#composite('optional', [item]),
+      index < required ? this.#describeType(item) : this.#describeComposite('optional', [item]),
     );
-    if (rest !== undefined) parts.push(this.#composite('rest', [rest]));
+    if (rest !== undefined) parts.push(this.#describeComposite('rest', [rest]));
     return { kind: 'composite', name: 'tuple', parts };
   }
 
-  #shape({ body }: Shape): LayoutType {
-    if (body?.kind === 'anyOf') return this.#composite('anyOf', body.members);
+  #describeShape({ body }: Shape): LayoutType {
+    if (body?.kind === 'anyOf') return this.#describeComposite('anyOf', body.members);
     if (body?.kind === 'open')
       return {
         kind: 'composite',
         name: 'open',
-        parts: [{ kind: 'struct', fields: this.#fields(body.fields) }, this.#type(body.rest)],
+        parts: [{ kind: 'struct', fields: this.#describeFields(body.fields) }, this.#describeType(body.rest)],
       };
     if (body?.kind !== 'union')
-      return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
+      return { kind: 'struct', fields: body === undefined ? [] : this.#describeFields(wireFields(body)) };
     const variants: LayoutVariant[] = body.variants.map((variant) => ({
       tag: variant.tag,
-      fields: this.#fields(wireFields(variant)),
+      fields: this.#describeFields(wireFields(variant)),
     }));
     return { kind: 'union', discriminant: body.discriminant, variants };
   }
 
   /** Describes fields in wire order: required fields first, then optional ones. */
-  #fields(fields: readonly Field[]): LayoutField[] {
-    const ordered = [...fields.filter((field) => !field.optional), ...fields.filter((field) => field.optional)];
-    return ordered.map((field) => ({
+  #describeFields(fields: readonly Field[]): LayoutField[] {
+    const orderedFields = [...fields.filter((field) => !field.optional), ...fields.filter((field) => field.optional)];
+    return orderedFields.map((field) => ({
       name: field.name,
-      type: field.reserved ?? this.#type(field.type),
+      type: field.reserved ?? this.#describeType(field.type),
       optional: field.optional,
       isReserved: field.reserved !== undefined,
     }));

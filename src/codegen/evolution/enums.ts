@@ -20,11 +20,11 @@ type Enums = ReadonlyMap<string, EnumSchema>;
 
 /** Returns the enums of a service by their names in the lock file. Duplicate names get a number. */
 export function namedEnums({ enums = [] }: ServiceModel): ReadonlyMap<string, EnumModel> {
-  const taken = new Set<string>();
-  const sorted = enums.toSorted(({ at: a }, { at: b }) =>
+  const takenNames = new Set<string>();
+  const sortedEnums = enums.toSorted(({ at: a }, { at: b }) =>
     a.file === b.file ? a.start - b.start : a.file.path < b.file.path ? -1 : 1,
   );
-  return new Map(sorted.map((model) => [claimName(taken, model.name), model]));
+  return new Map(sortedEnums.map((model) => [claimName(takenNames, model.name), model]));
 }
 
 /** The enums of a service, with their uses. */
@@ -32,8 +32,8 @@ export function describeEnums(service: ServiceModel, shapes: ReadonlyMap<Shape, 
   const enums = new Map<string, EnumSchema>();
   const places = service.enums?.length ? [...typedPlaces(service, shapes)] : [];
   for (const [name, model] of namedEnums(service)) {
-    const uses = places.filter(([, type]) => hasEnum(type, model)).map(([place]) => place);
-    enums.set(name, { members: model.members, uses: [...new Set(uses)].sort() });
+    const usePlaces = places.filter(([, type]) => hasEnum(type, model)).map(([place]) => place);
+    enums.set(name, { members: model.members, uses: [...new Set(usePlaces)].sort() });
   }
   return enums;
 }
@@ -48,14 +48,14 @@ function* typedPlaces(
     if (response !== undefined) yield [`${name}()`, response];
   }
   if (error !== undefined) yield ['(error)', error];
-  for (const [{ body, declaration }, owner] of shapes) {
+  for (const [{ body, declaration }, ownerName] of shapes) {
     // Skip an unnamed type whose generated name contains a position, because that name may refer to
     // a different type after an edit.
-    if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(owner))) continue;
-    if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${owner}.${name}`, type];
+    if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(ownerName))) continue;
+    if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${ownerName}.${name}`, type];
     else
       for (const { tag, fields } of body.variants)
-        for (const { name, type } of fields) yield [`${owner}(${tag}).${name}`, type];
+        for (const { name, type } of fields) yield [`${ownerName}(${tag}).${name}`, type];
   }
 }
 
@@ -97,27 +97,36 @@ function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): read
   // If the enum has lost all of its uses and has a replacement, its name may now belong to an
   // unrelated enum.
   const hasMoved = replacements.length > 0 && lostUses.length === old.uses.length;
-  const found = [...replacements, ...[...after].filter(([other]) => other === name && !hasMoved)];
-  if (found.length > 0) return found;
-  const similar = [...after].filter(([other, next]) => !before.has(other) && sharedCount(old, next) > 0);
-  return similar.sort(([, a], [, b]) => sharedCount(old, b) - sharedCount(old, a)).slice(0, 1);
+  const successors = [...replacements, ...[...after].filter(([other]) => other === name && !hasMoved)];
+  if (successors.length > 0) return successors;
+  const similarEnums = [...after].filter(([other, next]) => !before.has(other) && sharedMemberCount(old, next) > 0);
+  return similarEnums.sort(([, a], [, b]) => sharedMemberCount(old, b) - sharedMemberCount(old, a)).slice(0, 1);
 }
 
-function sharedCount(one: EnumSchema, other: EnumSchema): number {
+function sharedMemberCount(one: EnumSchema, other: EnumSchema): number {
   return [...one.members.keys()].filter((member) => other.members.has(member)).length;
 }
 
 function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readonly EnumChange[] {
-  if (name !== type && sharedCount(old, next) === 0)
+  if (name !== type && sharedMemberCount(old, next) === 0)
     return [{ verdict: 'breaking', type, place: type, text: `replaces ${name}, whose numbers have other names` }];
   return [...old.members].flatMap(([member, was]): EnumChange[] => {
     const now = next.members.get(member);
-    const place = `${type}.${member}`;
+    const memberPath = `${type}.${member}`;
     if (now !== undefined)
-      return now === was ? [] : [{ verdict: 'breaking', type, place, text: `changed from ${was} to ${now}` }];
+      return now === was
+        ? []
+        : [{ verdict: 'breaking', type, place: memberPath, text: `changed from ${was} to ${now}` }];
     const [newName] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
     return newName === undefined
       ? []
-      : [{ verdict: 'compatible', type, place, text: `was renamed to ${newName}, which must mean the same` }];
+      : [
+          {
+            verdict: 'compatible',
+            type,
+            place: memberPath,
+            text: `was renamed to ${newName}, which must mean the same`,
+          },
+        ];
   });
 }

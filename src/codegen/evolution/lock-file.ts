@@ -60,12 +60,12 @@ export function lockText(
   services: readonly ServiceSchema[],
   histories: ReadonlyMap<string, History> = new Map(),
 ): string {
-  const kept = new Map([...histories].filter(([, history]) => history.size > 0));
+  const nonEmptyHistories = new Map([...histories].filter(([, history]) => history.size > 0));
   const lock = {
-    about: ABOUT,
+    about: LOCK_ABOUT_TEXT,
     version: LOCK_VERSION,
-    services: Object.fromEntries(services.map((service) => [service.name, toJson(service)])),
-    ...(kept.size > 0 && { history: toSortedJson(kept) }),
+    services: Object.fromEntries(services.map((service) => [service.name, serviceToJson(service)])),
+    ...(nonEmptyHistories.size > 0 && { history: toSortedJson(nonEmptyHistories) }),
   };
   return `${JSON.stringify(lock, null, 2)}\n`;
 }
@@ -76,7 +76,7 @@ export function lockText(
  * @throws LayoutSyntaxError with a message that says what is wrong with the file
  */
 export function readLock(text: string): Lock {
-  return mapOf(parseLock(text).services, 'services', (service, name) => fromJson(name, service));
+  return expectMap(parseLock(text).services, 'services', (service, name) => serviceFromJson(name, service));
 }
 
 /**
@@ -85,13 +85,13 @@ export function readLock(text: string): Lock {
  * @throws LayoutSyntaxError
  */
 export function readHistories(lock: string): ReadonlyMap<string, History> {
-  return mapOf(parseLock(lock).history ?? {}, 'history', (history, service) => {
-    const where = `the history of ${service}`;
-    const names = (json: unknown, key: string): readonly string[] => {
-      if (key.startsWith('optional')) fieldsFromJson(list(json, where), where);
-      return list(json, where).map((name) => text(name, where));
+  return expectMap(parseLock(lock).history ?? {}, 'history', (history, service) => {
+    const errorLocation = `the history of ${service}`;
+    const readNameList = (json: unknown, key: string): readonly string[] => {
+      if (key.startsWith('optional')) fieldsFromJson(expectArray(json, errorLocation), errorLocation);
+      return expectArray(json, errorLocation).map((name) => expectString(name, errorLocation));
     };
-    return mapOf(history, where, (lists) => mapOf(lists, where, names));
+    return expectMap(history, errorLocation, (lists) => expectMap(lists, errorLocation, readNameList));
   });
 }
 
@@ -104,7 +104,7 @@ function parseLock(text: string): Readonly<Record<string, unknown>> {
       /^(?:<{7}|>{7})/mu.test(text) ? 'it has merge conflict markers' : 'it is not valid JSON',
     );
   }
-  const lock = object(json, 'the file');
+  const lock = expectObject(json, 'the file');
   if (lock.version !== LOCK_VERSION) {
     throw new LayoutSyntaxError(
       `it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`,
@@ -114,11 +114,13 @@ function parseLock(text: string): Readonly<Record<string, unknown>> {
 }
 
 function toSortedJson(map: ReadonlyMap<string, unknown>): object {
-  const sorted = [...map].sort(([a], [b]) => (a < b ? -1 : 1));
-  return Object.fromEntries(sorted.map(([key, value]) => [key, value instanceof Map ? toSortedJson(value) : value]));
+  const sortedEntries = [...map].sort(([a], [b]) => (a < b ? -1 : 1));
+  return Object.fromEntries(
+    sortedEntries.map(([key, value]) => [key, value instanceof Map ? toSortedJson(value) : value]),
+  );
 }
 
-function toJson({ error, methods, types, enums }: ServiceSchema): object {
+function serviceToJson({ error, methods, types, enums }: ServiceSchema): object {
   return {
     methods: Object.fromEntries([...methods].map(([name, method]) => [name, methodToJson(method)])),
     ...(error === undefined ? {} : { error: layoutText(error, 'readable') }),
@@ -135,7 +137,7 @@ function methodToJson({ kind, request, response }: ServiceMethod): object {
   return {
     kind,
     request: typeToJson(request),
-    response: response === undefined ? NO_RESPONSE : layoutText(response, 'readable'),
+    response: response === undefined ? NO_RESPONSE_TEXT : layoutText(response, 'readable'),
   };
 }
 
@@ -158,62 +160,65 @@ function tagToJson(tag: LayoutLiteral): unknown {
   return typeof tag === 'bigint' ? { bigint: String(tag) } : tag;
 }
 
-function fromJson(name: string, json: unknown): ServiceSchema {
-  const service = object(json, name);
-  const methods = Object.entries(object(service.methods, `the methods of ${name}`));
-  const types = Object.entries(object(service.types, `the types of ${name}`));
+function serviceFromJson(name: string, json: unknown): ServiceSchema {
+  const service = expectObject(json, name);
+  const methods = Object.entries(expectObject(service.methods, `the methods of ${name}`));
+  const types = Object.entries(expectObject(service.types, `the types of ${name}`));
   return {
     name,
     error: service.error === undefined ? undefined : typeFromJson(service.error, `the error of ${name}`),
     methods: new Map(methods.map(([method, value]) => [method, methodFromJson(value, `${name}.${method}`)])),
     types: new Map(types.map(([type, value]) => [type, typeFromJson(value, `${name}: ${type}`)])),
-    enums: mapOf(service.enums ?? {}, `the enums of ${name}`, (value, type) => enumFromJson(value, `${name}: ${type}`)),
+    enums: expectMap(service.enums ?? {}, `the enums of ${name}`, (value, type) =>
+      enumFromJson(value, `${name}: ${type}`),
+    ),
   };
 }
 
 function enumFromJson(json: unknown, where: string): EnumSchema {
-  const { members, uses = [] } = object(json, where);
+  const { members, uses = [] } = expectObject(json, where);
   return {
-    members: mapOf(members, where, (value) => number(value, where)),
-    uses: list(uses, where).map((use) => text(use, where)),
+    members: expectMap(members, where, (value) => expectNumber(value, where)),
+    uses: expectArray(uses, where).map((use) => expectString(use, where)),
   };
 }
 
 function methodFromJson(json: unknown, where: string): ServiceMethod {
-  const { kind, request, response } = object(json, where);
+  const { kind, request, response } = expectObject(json, where);
   return {
-    kind: text(kind, where),
+    kind: expectString(kind, where),
     request: typeFromJson(request, where),
-    response: response === NO_RESPONSE ? undefined : typeFromJson(response, where),
+    response: response === NO_RESPONSE_TEXT ? undefined : typeFromJson(response, where),
   };
 }
 
 function typeFromJson(json: unknown, where: string): LayoutType {
-  if (typeof json === 'string') return within(where, () => readLayoutType(json));
+  if (typeof json === 'string') return withErrorLocation(where, () => readLayoutType(json));
   if (Array.isArray(json)) return { kind: 'struct', fields: fieldsFromJson(json, where) };
-  const { discriminant, variants } = object(json, where);
+  const { discriminant, variants } = expectObject(json, where);
   return {
     kind: 'union',
-    discriminant: text(discriminant, where),
-    variants: list(variants, where).map((item) => {
-      const { tag, fields } = object(item, where);
-      return { tag: tagFromJson(tag, where), fields: fieldsFromJson(list(fields, where), where) };
+    discriminant: expectString(discriminant, where),
+    variants: expectArray(variants, where).map((item) => {
+      const { tag, fields } = expectObject(item, where);
+      return { tag: tagFromJson(tag, where), fields: fieldsFromJson(expectArray(fields, where), where) };
     }),
   };
 }
 
 function fieldsFromJson(json: readonly unknown[], where: string): LayoutField[] {
-  return json.map((field) => within(where, () => readLayoutField(text(field, where))));
+  return json.map((field) => withErrorLocation(where, () => readLayoutField(expectString(field, where))));
 }
 
 function tagFromJson(json: unknown, where: string): LayoutLiteral {
   if (typeof json === 'string' || typeof json === 'number' || typeof json === 'boolean') return json;
-  const digits = text(object(json, where).bigint, where);
-  if (!/^-?\d+$/u.test(digits)) throw new LayoutSyntaxError(`${where}: ${JSON.stringify(digits)} is not a bigint`);
-  return BigInt(digits);
+  const bigintText = expectString(expectObject(json, where).bigint, where);
+  if (!/^-?\d+$/u.test(bigintText))
+    throw new LayoutSyntaxError(`${where}: ${JSON.stringify(bigintText)} is not a bigint`);
+  return BigInt(bigintText);
 }
 
-function within<T>(where: string, read: () => T): T {
+function withErrorLocation<T>(where: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
@@ -223,26 +228,26 @@ function within<T>(where: string, read: () => T): T {
   }
 }
 
-function object(json: unknown, where: string): Readonly<Record<string, unknown>> {
+function expectObject(json: unknown, where: string): Readonly<Record<string, unknown>> {
   if (typeof json === 'object' && json !== null && !Array.isArray(json)) return json as Record<string, unknown>;
   throw new LayoutSyntaxError(`${where}: expected an object, got ${previewOf(json)}`);
 }
 
-function mapOf<T>(json: unknown, where: string, read: (value: unknown, key: string) => T): ReadonlyMap<string, T> {
-  return new Map(Object.entries(object(json, where)).map(([key, value]) => [key, read(value, key)]));
+function expectMap<T>(json: unknown, where: string, read: (value: unknown, key: string) => T): ReadonlyMap<string, T> {
+  return new Map(Object.entries(expectObject(json, where)).map(([key, value]) => [key, read(value, key)]));
 }
 
-function number(json: unknown, where: string): number {
+function expectNumber(json: unknown, where: string): number {
   if (typeof json === 'number') return json;
   throw new LayoutSyntaxError(`${where}: expected a number, got ${previewOf(json)}`);
 }
 
-function list(json: unknown, where: string): readonly unknown[] {
+function expectArray(json: unknown, where: string): readonly unknown[] {
   if (Array.isArray(json)) return json;
   throw new LayoutSyntaxError(`${where}: expected an array, got ${previewOf(json)}`);
 }
 
-function text(json: unknown, where: string): string {
+function expectString(json: unknown, where: string): string {
   if (typeof json === 'string') return json;
   throw new LayoutSyntaxError(`${where}: expected a string, got ${previewOf(json)}`);
 }
@@ -251,9 +256,9 @@ function previewOf(json: unknown): string {
   return json === undefined ? 'nothing' : JSON.stringify(json).slice(0, 40);
 }
 
-const ABOUT =
+const LOCK_ABOUT_TEXT =
   'The layout of messages on the wire. Written by rpcnet-gen: keep it in version control and do not edit it.';
 
 const LOCK_VERSION = 1;
 
-const NO_RESPONSE = 'void';
+const NO_RESPONSE_TEXT = 'void';

@@ -32,19 +32,22 @@ interface LockFile {
  */
 export class LockSet {
   /** The parsed lock files, by the path of their definition. */
-  readonly #files = new Map<string, LockFile>();
+  readonly #lockFiles = new Map<string, LockFile>();
   readonly #diagnostics: Diagnostics;
 
   constructor({ inputs, vanished = [], readFile }: LockSetOptions, diagnostics: Diagnostics) {
     this.#diagnostics = diagnostics;
-    for (const definition of [...inputs, ...vanished]) {
-      const path = lockPathOf(definition);
-      const text = readFile(path);
-      const isOrphan = vanished.includes(definition);
+    for (const definitionPath of [...inputs, ...vanished]) {
+      const path = lockPathOf(definitionPath);
+      const lockFileText = readFile(path);
+      const isOrphan = vanished.includes(definitionPath);
       if (isOrphan) diagnostics.warnOfFile(path, 'this lock file has no definition', ORPHAN_HINT);
       try {
-        if (text !== undefined)
-          this.#files.set(definition, { services: readLock(text), histories: readHistories(text) });
+        if (lockFileText !== undefined)
+          this.#lockFiles.set(definitionPath, {
+            services: readLock(lockFileText),
+            histories: readHistories(lockFileText),
+          });
       } catch (error) {
         if (!(error instanceof LayoutSyntaxError)) throw error;
         if (!isOrphan) diagnostics.reportFile(path, `cannot read the lock file: ${error.message}`, RESTORE_HINT);
@@ -58,12 +61,13 @@ export class LockSet {
    */
   apply(service: ServiceModel): LockedService {
     const { name, at } = service;
-    const files = [this.#files.get(at.file.path), ...this.#files.values()];
-    const file = files.find((one) => one?.services.has(name)) ?? files.find((one) => one?.histories.has(name));
-    const before = file?.services.get(name);
-    const locked = applyLock(service, file && new Orders(before, file.histories.get(name)));
-    if (before !== undefined) this.#warnOfEnums(before, locked);
-    return locked;
+    const lockFiles = [this.#lockFiles.get(at.file.path), ...this.#lockFiles.values()];
+    const lockFile =
+      lockFiles.find((one) => one?.services.has(name)) ?? lockFiles.find((one) => one?.histories.has(name));
+    const previousSchema = lockFile?.services.get(name);
+    const lockedService = applyLock(service, lockFile && new Orders(previousSchema, lockFile.histories.get(name)));
+    if (previousSchema !== undefined) this.#warnOfEnums(previousSchema, lockedService);
+    return lockedService;
   }
 
   /**
@@ -71,9 +75,9 @@ export class LockSet {
    * in its history, in case those services come back.
    */
   textOf(definition: string, services: readonly LockedService[]): string {
-    const file = this.#files.get(definition);
-    const histories = new Map(file?.histories);
-    for (const [name, schema] of file?.services ?? [])
+    const lockFile = this.#lockFiles.get(definition);
+    const histories = new Map(lockFile?.histories);
+    for (const [name, schema] of lockFile?.services ?? [])
       if (!services.some(({ service }) => service.name === name))
         histories.set(name, new Orders(schema, histories.get(name)).all);
     for (const { service, history } of services) histories.set(service.name, history);
@@ -82,11 +86,13 @@ export class LockSet {
   }
 
   #warnOfEnums(before: ServiceSchema, { service, schema }: LockedService): void {
-    const changes = compareEnums(before.enums, schema.enums).filter(({ verdict }) => verdict === 'breaking');
+    const breakingChanges = compareEnums(before.enums, schema.enums).filter(({ verdict }) => verdict === 'breaking');
     for (const [name, { at }] of namedEnums(service)) {
-      const texts = changes.filter(({ type }) => type === name).map(({ place, text }) => `${place} ${text}`);
-      if (texts.length === 0) continue;
-      const message = `${texts.join(', ')}: programs that were built with the former numbers would misread these values`;
+      const changeTexts = breakingChanges
+        .filter(({ type }) => type === name)
+        .map(({ place, text }) => `${place} ${text}`);
+      if (changeTexts.length === 0) continue;
+      const message = `${changeTexts.join(', ')}: programs that were built with the former numbers would misread these values`;
       this.#diagnostics.warn(at.file.path.includes('/node_modules/') ? service.at : at, message, ENUM_HINT);
     }
   }

@@ -34,7 +34,7 @@ export class Place {
   }
 
   field(name: string): Place {
-    return this.#at(`.${/^[\w$]+$/u.test(name) ? name : JSON.stringify(name)}`);
+    return this.#childPlace(`.${/^[\w$]+$/u.test(name) ? name : JSON.stringify(name)}`);
   }
 
   /**
@@ -42,26 +42,26 @@ export class Place {
    * step, so the type inside it has the same place.
    */
   part(kind: string, index: number): Place {
-    return COLLECTIONS.has(kind) ? this.#at(`[${index}]`) : this;
+    return COLLECTION_KINDS.has(kind) ? this.#childPlace(`[${index}]`) : this;
   }
 
   /** Returns the place of the member of a `choice` union that has this kind. */
   member(kind: string): Place {
-    return this.#at(`|${kind}`);
+    return this.#childPlace(`|${kind}`);
   }
 
   variant(discriminant: string, tag: LayoutLiteral): Place {
-    return this.field(discriminant).#at(`=${literalName(tag)}`);
+    return this.field(discriminant).#childPlace(`=${literalName(tag)}`);
   }
 
-  #at(step: string): Place {
+  #childPlace(step: string): Place {
     return new Place(this.owner, this.path + step);
   }
 }
 
 /** The place of a service's error type. */
 export const ERROR_PLACE: Place = new Place('(error)');
-const COLLECTIONS: ReadonlySet<string> = new Set(['list', 'set', 'map', 'record', 'tuple']);
+const COLLECTION_KINDS: ReadonlySet<string> = new Set(['list', 'set', 'map', 'record', 'tuple']);
 
 /**
  * The kinds of list that a place can have, with the oldest name first. `optional` holds whole
@@ -73,7 +73,7 @@ type ListKind = 'required' | 'optional' | 'literals' | 'members' | 'discriminant
 /** The ordered lists of names for every place of one service. */
 export class Orders {
   /** The lists, by owner and then by a key that combines the kind of list and the path. */
-  readonly #lists = new Map<string, Map<string, readonly string[]>>();
+  readonly #listsByOwner = new Map<string, Map<string, readonly string[]>>();
 
   /**
    * Combines the current layouts with the stored history. If they contradict each other, as they
@@ -82,22 +82,22 @@ export class Orders {
   constructor(present?: ServiceSchema, history: History = new Map()) {
     if (present !== undefined) this.#addService(present);
     for (const [owner, lists] of history) {
-      const own = this.#listsOf(owner);
-      for (const [key, names] of lists) own.set(key, mergeLists(key, names, own.get(key)));
+      const ownerLists = this.#listsOf(owner);
+      for (const [key, names] of lists) ownerLists.set(key, mergeLists(key, names, ownerLists.get(key)));
     }
   }
 
   /** All lists. They become the history of a service that has been removed. */
   get all(): History {
-    return this.#lists;
+    return this.#listsByOwner;
   }
 
   at(place: Place | undefined, listKind: ListKind): readonly string[] {
-    return (place && this.#lists.get(place.owner)?.get(keyOf(place, listKind))) ?? [];
+    return (place && this.#listsByOwner.get(place.owner)?.get(keyOf(place, listKind))) ?? [];
   }
 
   hasType(name: string): boolean {
-    return this.#lists.has(name);
+    return this.#listsByOwner.has(name);
   }
 
   /**
@@ -107,16 +107,17 @@ export class Orders {
    */
   historyBeside(next: ServiceSchema, origins: ReadonlyMap<string, string>): History {
     const successors = this.#successorNames(origins);
-    const renamed = (key: string, names: readonly string[]): readonly string[] =>
+    const applyRenames = (key: string, names: readonly string[]): readonly string[] =>
       key.startsWith('types') ? names.flatMap((name) => successors.get(name)?.[0] ?? []) : names;
-    const implied = new Orders(next).#lists;
+    const impliedLists = new Orders(next).#listsByOwner;
     const history = new Map<string, Map<string, readonly string[]>>();
-    for (const [former, lists] of this.#lists)
-      for (const owner of successors.get(former) ?? [])
+    for (const [formerOwner, lists] of this.#listsByOwner)
+      for (const owner of successors.get(formerOwner) ?? [])
         for (const [key, names] of lists) {
-          const present = implied.get(owner)?.get(key);
-          const all = mergeLists(key, renamed(key, names), present);
-          if (!isSameList(all, present ?? [])) history.set(owner, (history.get(owner) ?? new Map()).set(key, all));
+          const presentNames = impliedLists.get(owner)?.get(key);
+          const mergedNames = mergeLists(key, applyRenames(key, names), presentNames);
+          if (!isSameList(mergedNames, presentNames ?? []))
+            history.set(owner, (history.get(owner) ?? new Map()).set(key, mergedNames));
         }
     return history;
   }
@@ -128,10 +129,10 @@ export class Orders {
   #successorNames(origins: ReadonlyMap<string, string>): ReadonlyMap<string, readonly string[]> {
     const successors = new Map<string, readonly string[]>();
     for (const [name, origin] of origins) successors.set(origin, [...(successors.get(origin) ?? []), name]);
-    for (const [owner, lists] of this.#lists) {
+    for (const [owner, lists] of this.#listsByOwner) {
       if (successors.has(owner) || lists.size === 0) continue;
       let name = owner;
-      if (!owner.endsWith(')') && !owner.startsWith('-')) while (this.#lists.has(name)) name = `-${name}`;
+      if (!owner.endsWith(')') && !owner.startsWith('-')) while (this.#listsByOwner.has(name)) name = `-${name}`;
       successors.set(owner, [name]);
     }
     return successors;
@@ -152,25 +153,25 @@ export class Orders {
 
   #addType(place: Place, type: LayoutType | undefined): void {
     if (type === undefined || type.kind === 'scalar') return;
-    if (type.kind === 'reference') return this.#add(place, 'types', [type.name]);
-    if (type.kind === 'literals') return this.#add(place, 'literals', type.values.map(literalName));
+    if (type.kind === 'reference') return this.#addList(place, 'types', [type.name]);
+    if (type.kind === 'literals') return this.#addList(place, 'literals', type.values.map(literalName));
     if (type.kind === 'struct') return this.#addFields(place, type.fields);
     if (type.kind === 'union') {
       const { discriminant, variants } = type;
       const tags = variants.map(({ tag }) => literalName(tag));
-      this.#add(place, 'discriminants', [discriminant]);
-      this.#add(place.field(discriminant), 'variants', tags);
+      this.#addList(place, 'discriminants', [discriminant]);
+      this.#addList(place.field(discriminant), 'variants', tags);
       for (const { tag, fields } of variants) this.#addFields(place.variant(discriminant, tag), fields);
     } else if (type.name === 'choice') {
-      this.#add(place, 'members', type.parts.map(memberKind));
+      this.#addList(place, 'members', type.parts.map(memberKind));
       for (const part of type.parts) this.#addType(place.member(memberKind(part)), part);
     } else for (const [index, part] of type.parts.entries()) this.#addType(place.part(type.name, index), part);
   }
 
   #addFields(place: Place, fields: readonly LayoutField[]): void {
-    const required = fields.filter(({ optional }) => !optional).map(({ name }) => name);
-    this.#add(place, 'required', required);
-    this.#add(place, 'optional', fields.filter(({ optional }) => optional).map(skippableText));
+    const requiredNames = fields.filter(({ optional }) => !optional).map(({ name }) => name);
+    this.#addList(place, 'required', requiredNames);
+    this.#addList(place, 'optional', fields.filter(({ optional }) => optional).map(skippableText));
     for (const { name, type } of fields) this.#addType(place.field(name), type);
   }
 
@@ -178,14 +179,14 @@ export class Orders {
    * Stores a list, unless the place already has one of that kind. That happens if a required field
    * has the name of a reserved one. The required field is added first, and wins.
    */
-  #add(place: Place, listKind: ListKind, names: readonly string[]): void {
+  #addList(place: Place, listKind: ListKind, names: readonly string[]): void {
     const lists = this.#listsOf(place.owner);
     if (names.length > 0 && !lists.has(keyOf(place, listKind))) lists.set(keyOf(place, listKind), names);
   }
 
   #listsOf(owner: string): Map<string, readonly string[]> {
-    const lists = this.#lists.get(owner) ?? new Map<string, readonly string[]>();
-    this.#lists.set(owner, lists);
+    const lists = this.#listsByOwner.get(owner) ?? new Map<string, readonly string[]>();
+    this.#listsByOwner.set(owner, lists);
     return lists;
   }
 }
@@ -205,9 +206,9 @@ function mergeLists(key: string, former: readonly string[], present: readonly st
   // history.
   if (key.startsWith('optional')) return present;
   const isPresent = (name: string): boolean => present.includes(name);
-  const extended = [...new Set([...former, ...present])];
-  const isInOrder = !key.startsWith('types') && isSameList(extended.filter(isPresent), present);
-  return isInOrder ? extended : [...present, ...extended.filter((name) => !isPresent(name))];
+  const combinedNames = [...new Set([...former, ...present])];
+  const isInOrder = !key.startsWith('types') && isSameList(combinedNames.filter(isPresent), present);
+  return isInOrder ? combinedNames : [...present, ...combinedNames.filter((name) => !isPresent(name))];
 }
 
 function isSameList(one: readonly string[], other: readonly string[]): boolean {

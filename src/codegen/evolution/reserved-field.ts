@@ -7,8 +7,15 @@ import type { Field, Scalar, TypeModel } from '../model.ts';
  * field's type, because old programs still send the field and a reader must be able to skip it.
  */
 export function reservedField(locked: LayoutField, at: SourceRange): Field {
-  const reserved = withoutReferences(locked.type);
-  return { name: locked.name, type: skippedType(reserved), optional: true, allowsUndefined: true, at, reserved };
+  const reservedType = withoutReferences(locked.type);
+  return {
+    name: locked.name,
+    type: skippedType(reservedType),
+    optional: true,
+    allowsUndefined: true,
+    at,
+    reserved: reservedType,
+  };
 }
 
 /**
@@ -39,8 +46,8 @@ function skippedType(type: LayoutType): TypeModel {
 }
 
 function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel {
-  const models = parts.map(skippedType);
-  const [first = NOTHING, second = NOTHING] = models;
+  const partModels = parts.map(skippedType);
+  const [first = NULL_TYPE, second = NULL_TYPE] = partModels;
   switch (name) {
     case 'list':
       return { kind: 'list', item: first, readonly: false };
@@ -53,7 +60,7 @@ function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel
     case 'tuple':
       return skippedTuple(parts);
     case 'choice':
-      return { kind: 'choice', members: models };
+      return { kind: 'choice', members: partModels };
     case 'undefinable':
       return { kind: 'undefinable', inner: first };
     default:
@@ -62,19 +69,19 @@ function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel
 }
 
 function skippedTuple(parts: readonly LayoutType[]): TypeModel {
-  const unmarked = (part: LayoutType): TypeModel =>
+  const unmarkedType = (part: LayoutType): TypeModel =>
     skippedType(
       part.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? (part.parts[0] ?? part) : part,
     );
   const isMarked = (part: LayoutType, mark: string): boolean => part.kind === 'composite' && part.name === mark;
-  const items = parts.filter((part) => !isMarked(part, 'rest'));
-  const rest = parts.find((part) => isMarked(part, 'rest'));
+  const itemParts = parts.filter((part) => !isMarked(part, 'rest'));
+  const restPart = parts.find((part) => isMarked(part, 'rest'));
   return {
     kind: 'tuple',
-    items: items.map(unmarked),
-    rest: rest === undefined ? undefined : unmarked(rest),
-    required: items.filter((part) => !isMarked(part, 'optional')).length,
+    items: itemParts.map(unmarkedType),
+    rest: restPart === undefined ? undefined : unmarkedType(restPart),
+    required: itemParts.filter((part) => !isMarked(part, 'optional')).length,
   };
 }
 
-const NOTHING: TypeModel = { kind: 'scalar', scalar: 'null' };
+const NULL_TYPE: TypeModel = { kind: 'scalar', scalar: 'null' };

@@ -22,12 +22,12 @@ import { ERROR_PLACE, type Orders, Place } from './orders.ts';
  */
 export class TypePairs {
   readonly #service: ServiceModel;
-  readonly #orders: Orders;
-  readonly #places = new Map<Shape | AliasModel, Place>();
-  readonly #names: ReadonlyMap<Shape, string>;
+  readonly #lockedOrders: Orders;
+  readonly #lockPlaces = new Map<Shape | AliasModel, Place>();
+  readonly #shapeNames: ReadonlyMap<Shape, string>;
   /** The lock file names that a declared type has matched, which other types must not take. */
-  readonly #taken = new Set<string>();
-  readonly #visited = new Set<Shape>();
+  readonly #takenLockNames = new Set<string>();
+  readonly #visitedShapes = new Set<Shape>();
   /**
    * Set during the first pass, in which a use matches only if the lock file has a type of the same
    * name there. A type may have several uses, and this prefers the best match.
@@ -36,16 +36,16 @@ export class TypePairs {
 
   constructor(service: ServiceModel, orders: Orders) {
     this.#service = service;
-    this.#orders = orders;
-    this.#names = shapeNames(service);
-    this.#find();
+    this.#lockedOrders = orders;
+    this.#shapeNames = shapeNames(service);
+    this.#findPlaces();
   }
 
   /**
    * Returns the place in the lock file of an object type, or of the first known use of an alias.
    */
   placeOf(type: Shape | AliasModel): Place | undefined {
-    return this.#places.get(type);
+    return this.#lockPlaces.get(type);
   }
 
   /**
@@ -53,8 +53,8 @@ export class TypePairs {
    * searched.
    */
   hasOrder(type: TypeModel, place: Place | undefined): boolean {
-    if (type.kind === 'literals') return this.#orders.at(place, 'literals').length > 0;
-    if (type.kind === 'choice') return this.#orders.at(place, 'members').length > 0;
+    if (type.kind === 'literals') return this.#lockedOrders.at(place, 'literals').length > 0;
+    if (type.kind === 'choice') return this.#lockedOrders.at(place, 'members').length > 0;
     return partsOf(type).some((part, index) => this.hasOrder(part, place?.part(type.kind, index)));
   }
 
@@ -63,53 +63,54 @@ export class TypePairs {
    * one that the lock file recorded first is used.
    */
   bodyOf(shape: Shape): ShapeBody | undefined {
-    const names = this.#orders.at(this.placeOf(shape), 'discriminants');
-    return names.flatMap((name) => withDiscriminant(shape, name) ?? [])[0] ?? shape.body;
+    const discriminantNames = this.#lockedOrders.at(this.placeOf(shape), 'discriminants');
+    return discriminantNames.flatMap((name) => withDiscriminant(shape, name) ?? [])[0] ?? shape.body;
   }
 
-  #find(): void {
-    for (const [shape, name] of this.#names) {
-      if (shape.declaration === undefined || !this.#orders.hasType(name)) continue;
-      this.#places.set(shape, new Place(name));
-      this.#taken.add(name);
+  #findPlaces(): void {
+    for (const [shape, name] of this.#shapeNames) {
+      if (shape.declaration === undefined || !this.#lockedOrders.hasType(name)) continue;
+      this.#lockPlaces.set(shape, new Place(name));
+      this.#takenLockNames.add(name);
     }
     this.#walkService();
     this.#needsSameName = false;
     this.#walkService();
-    const used = new Set([...this.#places.values()].map(({ owner }) => owner));
-    for (const [shape, name] of this.#names) {
-      const owner = [name, `-${name}`].find((one) => this.#orders.hasType(one) && !used.has(one));
-      if (this.#places.has(shape) || owner === undefined) continue;
-      this.#places.set(shape, new Place(owner));
+    const usedOwners = new Set([...this.#lockPlaces.values()].map(({ owner }) => owner));
+    for (const [shape, name] of this.#shapeNames) {
+      const ownerName = [name, `-${name}`].find((one) => this.#lockedOrders.hasType(one) && !usedOwners.has(one));
+      if (this.#lockPlaces.has(shape) || ownerName === undefined) continue;
+      this.#lockPlaces.set(shape, new Place(ownerName));
       this.#walkShape(shape, undefined);
     }
   }
 
   #walkService(): void {
-    this.#visited.clear();
+    this.#visitedShapes.clear();
     const { methods, error } = this.#service;
     for (const { name, request, response } of methods) {
-      if (request.kind === 'stream') this.#walk(request.item, Place.ofMessage(name, 'request'));
+      if (request.kind === 'stream') this.#walkType(request.item, Place.ofMessage(name, 'request'));
       else this.#walkFields(request.parameters, Place.ofMessage(name, 'request'));
-      if (response !== undefined) this.#walk(response, Place.ofMessage(name, 'response'));
+      if (response !== undefined) this.#walkType(response, Place.ofMessage(name, 'response'));
     }
-    if (error !== undefined) this.#walk(error, ERROR_PLACE);
+    if (error !== undefined) this.#walkType(error, ERROR_PLACE);
     // Types that were matched by name may contain other types that are not matched yet.
-    for (const shape of this.#names.keys()) this.#walkShape(shape, undefined);
+    for (const shape of this.#shapeNames.keys()) this.#walkShape(shape, undefined);
   }
 
-  #walk(type: TypeModel, place: Place): void {
+  #walkType(type: TypeModel, place: Place): void {
     if (type.kind === 'shape') return this.#walkShape(type.shape, place);
-    if (type.kind === 'alias' && !this.#places.has(type) && this.hasOrder(type, place)) this.#places.set(type, place);
+    if (type.kind === 'alias' && !this.#lockPlaces.has(type) && this.hasOrder(type, place))
+      this.#lockPlaces.set(type, place);
     for (const [index, part] of partsOf(type).entries())
-      this.#walk(part, type.kind === 'choice' ? place.member(memberKindOf(part)) : place.part(type.kind, index));
+      this.#walkType(part, type.kind === 'choice' ? place.member(memberKindOf(part)) : place.part(type.kind, index));
   }
 
   #walkShape(shape: Shape, use: Place | undefined): void {
-    if (!this.#places.has(shape)) this.#pairByUse(shape, use);
-    const place = this.#places.get(shape);
-    if (place === undefined || this.#visited.has(shape)) return;
-    this.#visited.add(shape);
+    if (!this.#lockPlaces.has(shape)) this.#pairByUse(shape, use);
+    const place = this.#lockPlaces.get(shape);
+    if (place === undefined || this.#visitedShapes.has(shape)) return;
+    this.#visitedShapes.add(shape);
     const body = this.bodyOf(shape);
     if (body?.kind === 'struct') this.#walkFields(body.fields, place);
     if (body?.kind === 'union')
@@ -117,24 +118,24 @@ export class TypePairs {
   }
 
   #pairByUse(shape: Shape, use: Place | undefined): void {
-    const owner = this.#orders
+    const ownerName = this.#lockedOrders
       .at(use, 'types')
       // A part of a computed type keeps the order of its last entry, even if a declared type now
       // has that entry's name.
-      .filter((name, index) => !this.#taken.has(name) || (index === 0 && shape.isComputed === true))
-      .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#names.get(shape));
-    if (owner !== undefined) this.#places.set(shape, new Place(owner));
+      .filter((name, index) => !this.#takenLockNames.has(name) || (index === 0 && shape.isComputed === true))
+      .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#shapeNames.get(shape));
+    if (ownerName !== undefined) this.#lockPlaces.set(shape, new Place(ownerName));
   }
 
   #walkFields(fields: readonly Field[], place: Place): void {
-    for (const { name, type } of fields) this.#walk(type, place.field(name));
+    for (const { name, type } of fields) this.#walkType(type, place.field(name));
   }
 }
 
 /** Returns the name under which the lock file lists a member of a `choice` union. */
 export function memberKindOf(type: TypeModel): string {
-  const bare = withoutLimits(type);
-  return bare.kind === 'scalar' ? bare.scalar : bare.kind;
+  const unwrappedType = withoutLimits(type);
+  return unwrappedType.kind === 'scalar' ? unwrappedType.scalar : unwrappedType.kind;
 }
 
 /**
@@ -148,7 +149,7 @@ function withDiscriminant({ body, at }: Shape, discriminant: string): ShapeBody 
     const field = fields.find(({ name, optional }) => name === discriminant && !optional);
     const type = field && unwrapAlias(field.type);
     if (type?.kind !== 'literals' || type.values.length > 1) return undefined;
-    const plain: Field = {
+    const tagField: Field = {
       name: body.discriminant,
       type: { kind: 'literals', values: [tag] },
       optional: false,
@@ -157,9 +158,9 @@ function withDiscriminant({ body, at }: Shape, discriminant: string): ShapeBody 
     };
     variants.push({
       tag: type.values[0] as LiteralValue,
-      fields: [plain, ...fields.filter((other) => other !== field)],
+      fields: [tagField, ...fields.filter((other) => other !== field)],
     });
   }
-  const isDistinct = new Set(variants.map(({ tag }) => tag)).size === variants.length;
-  return isDistinct ? { kind: 'union', discriminant, variants } : undefined;
+  const hasDistinctTags = new Set(variants.map(({ tag }) => tag)).size === variants.length;
+  return hasDistinctTags ? { kind: 'union', discriminant, variants } : undefined;
 }

@@ -8,8 +8,8 @@ import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
  * the receiver cannot tell this from a new optional property of the smaller member.
  */
 export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
-  const [one, other] = [first.map(flattenMember), second.map(flattenMember)];
-  return losesProperty(one, other) || losesProperty(other, one);
+  const [firstMembers, secondMembers] = [first.map(flattenMember), second.map(flattenMember)];
+  return losesProperty(firstMembers, secondMembers) || losesProperty(secondMembers, firstMembers);
 }
 
 function losesProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
@@ -18,10 +18,12 @@ function losesProperty(sender: readonly MemberParts[], receiver: readonly Member
     // accepts the other's values. A member has changed if the sender has fewer equivalents of it
     // than the receiver.
     const isEquivalent = (member: MemberParts): boolean => accepts(intended, member) && accepts(member, intended);
-    const [own, others] = [receiver.filter(isEquivalent), sender.filter(isEquivalent)];
-    const count = (equivalents: readonly MemberParts[], path: string): number =>
+    const [receiverMatches, senderMatches] = [receiver.filter(isEquivalent), sender.filter(isEquivalent)];
+    const countWithPath = (equivalents: readonly MemberParts[], path: string): number =>
       equivalents.filter((equivalent) => equivalent.has(path)).length;
-    const paths = [...intended.keys()].filter((path) => count(others, path) < count(own, path));
+    const paths = [...intended.keys()].filter(
+      (path) => countWithPath(senderMatches, path) < countWithPath(receiverMatches, path),
+    );
     return paths.some((path) =>
       sender.some((sent) => sent.has(path) && hasCompatibleTypes(intended, sent) && dropsPart(receiver, sent, path)),
     );
@@ -54,9 +56,11 @@ function accepts(member: MemberParts, sent: MemberParts): boolean {
  */
 function hasCompatibleTypes(member: MemberParts, sent: MemberParts): boolean {
   return [...member].every(([path, { kind, literals }]) => {
-    const other = sent.get(path);
-    if (!other?.isRequired || kind === undefined || other.kind === undefined) return true;
-    return kind === other.kind && (literals?.some((literal) => other.literals?.includes(literal) ?? true) ?? true);
+    const sentPart = sent.get(path);
+    if (!sentPart?.isRequired || kind === undefined || sentPart.kind === undefined) return true;
+    return (
+      kind === sentPart.kind && (literals?.some((literal) => sentPart.literals?.includes(literal) ?? true) ?? true)
+    );
   });
 }
 
@@ -83,8 +87,8 @@ function flattenMember({ type: member, types }: TypeInTable): MemberParts {
       kind: kindOf(type),
       literals: type.kind === 'literals' ? type.values : undefined,
     });
-    if (depth === MAX_DEPTH) continue;
-    if (type.kind === 'composite' && WRAPPERS.includes(type.name))
+    if (depth === MAX_FLATTEN_DEPTH) continue;
+    if (type.kind === 'composite' && WRAPPER_NAMES.includes(type.name))
       queue.push({ ...visit, reference: type.parts[0] as LayoutType });
     for (const { name, type: inner, optional } of partsOf(type))
       queue.push({ reference: inner, path: `${path}\n${name}`, parent: path, isRequired: !optional, depth: depth + 1 });
@@ -94,7 +98,7 @@ function flattenMember({ type: member, types }: TypeInTable): MemberParts {
 
 function kindOf(type: LayoutType): string | undefined {
   if (type.kind === 'literals' || (type.kind === 'scalar' && type.name !== 'json')) return 'scalar';
-  if (type.kind === 'composite') return COLLECTIONS.find((name) => name === type.name);
+  if (type.kind === 'composite') return COLLECTION_NAMES.find((name) => name === type.name);
   return type.kind === 'struct' ? type.kind : undefined;
 }
 
@@ -102,15 +106,15 @@ function partsOf(
   type: LayoutType,
 ): readonly { readonly name: string; readonly type: LayoutType; readonly optional: boolean }[] {
   if (type.kind === 'struct') return type.fields.filter(({ isReserved }) => !isReserved);
-  const parts = type.kind === 'composite' && COLLECTIONS.includes(type.name) ? type.parts : [];
+  const parts = type.kind === 'composite' && COLLECTION_NAMES.includes(type.name) ? type.parts : [];
   return parts.map((part, index) => ({ name: String(index), type: part, optional: false }));
 }
 
-const WRAPPERS = ['nullable', 'undefinable', 'open'];
-const COLLECTIONS = ['list', 'set', 'map', 'record', 'tuple'];
+const WRAPPER_NAMES = ['nullable', 'undefinable', 'open'];
+const COLLECTION_NAMES = ['list', 'set', 'map', 'record', 'tuple'];
 
 /**
  * How many levels of a member are compared. A limit is needed, because types may contain
  * themselves.
  */
-const MAX_DEPTH = 4;
+const MAX_FLATTEN_DEPTH = 4;

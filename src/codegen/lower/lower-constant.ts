@@ -5,8 +5,8 @@ import type { LiteralValue } from '../model.ts';
 /**
  * Builds synthetic type syntax for a constant, so that `typeof x` can be lowered like any written
  * type. For example, the value `['a', 'b'] as const` becomes the tuple type `['a', 'b']`. A part
- * that only a type checker can evaluate becomes an `UNEVALUATED` node, which is refused if it is
- * used.
+ * that only a type checker can evaluate becomes an `UNEVALUATED_NODE_TYPE` node, which is refused
+ * if it is used.
  */
 export function typeOfConstant(constant: Constant): TSType {
   return withMemberNames(plainTypeOf(constant), constant.node.id as EnumMember['owner']);
@@ -33,18 +33,18 @@ export function enumMemberOf(node: TSType): EnumMember | undefined {
   return (node as { readonly enumMember?: EnumMember }).enumMember;
 }
 
-function asMember(type: TSType, enumMember: EnumMember): TSType {
+function asEnumMemberType(type: TSType, enumMember: EnumMember): TSType {
   return Object.assign({}, type, { enumMember });
 }
 
 function withMemberNames(type: TSType, owner: EnumMember['owner'], path: readonly string[] = []): TSType {
-  if (type.type !== 'TSTypeLiteral') return asMember(type, { owner, name: path.join('.') || 'value' });
+  if (type.type !== 'TSTypeLiteral') return asEnumMemberType(type, { owner, name: path.join('.') || 'value' });
   const members = type.members.map((member) => {
     if (member.type !== 'TSPropertySignature' || member.typeAnnotation === null) return member;
     const { key, typeAnnotation } = member;
     const name = key.type === 'Identifier' ? key.name : String(literalValue(key as Expression));
-    const named = withMemberNames(typeAnnotation.typeAnnotation, owner, [...path, name]);
-    return { ...member, typeAnnotation: { ...typeAnnotation, typeAnnotation: named } };
+    const namedType = withMemberNames(typeAnnotation.typeAnnotation, owner, [...path, name]);
+    return { ...member, typeAnnotation: { ...typeAnnotation, typeAnnotation: namedType } };
   });
   return { ...type, members };
 }
@@ -52,17 +52,17 @@ function withMemberNames(type: TSType, owner: EnumMember['owner'], path: readonl
 function plainTypeOf({ node }: Constant): TSType {
   const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null })
     .typeAnnotation?.typeAnnotation;
-  if (annotation === undefined) return node.init === null ? unevaluated(node) : typeOfExpression(node.init, false);
+  if (annotation === undefined) return node.init === null ? unevaluatedType(node) : typeOfExpression(node.init, false);
   // In a declaration file, a schema of a library such as zod is annotated with a generic type,
   // which only a type checker can evaluate.
   const isGeneric =
     (annotation.type === 'TSTypeReference' || annotation.type === 'TSImportType') && annotation.typeArguments !== null;
-  return isGeneric ? unevaluated(node) : annotation;
+  return isGeneric ? unevaluatedType(node) : annotation;
 }
 
 /** Builds the syntax of the union of an enum's values. */
 export function typeOfEnum(node: TSEnumDeclaration): TSType {
-  return syntax(node, 'TSUnionType', { types: enumMembers(node).map(({ type }) => type) });
+  return syntaxNode(node, 'TSUnionType', { types: enumMembers(node).map(({ type }) => type) });
 }
 
 /**
@@ -70,17 +70,19 @@ export function typeOfEnum(node: TSEnumDeclaration): TSType {
  * declaration.
  */
 export function numbersOfEnum(node: TSEnumDeclaration): ReadonlyMap<string, number> {
-  const [first] = enumMembers(node);
-  return (first && enumMemberOf(first.type)?.numbers) ?? new Map();
+  const [firstMember] = enumMembers(node);
+  return (firstMember && enumMemberOf(firstMember.type)?.numbers) ?? new Map();
 }
 
 /** Builds the syntax for `typeof SomeEnum`: an object type with a property for each member. */
 export function typeOfEnumObject(node: TSEnumDeclaration): TSType {
-  return syntax(node, 'TSTypeLiteral', { members: enumMembers(node).map(({ key, type }) => property(key, type)) });
+  return syntaxNode(node, 'TSTypeLiteral', {
+    members: enumMembers(node).map(({ key, type }) => propertyNode(key, type)),
+  });
 }
 
 /** The kind of a node that stands for a value whose type is not known without a type checker. */
-export const UNEVALUATED = 'Unevaluated';
+export const UNEVALUATED_NODE_TYPE = 'Unevaluated';
 
 function typeOfExpression(node: Expression, isConst: boolean): TSType {
   switch (node.type) {
@@ -97,12 +99,12 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
     case 'ArrayExpression': {
       const items = node.elements.map((item) =>
         item?.type === 'SpreadElement'
-          ? syntax(item, 'TSRestType', { typeAnnotation: typeOfExpression(item.argument, true) })
+          ? syntaxNode(item, 'TSRestType', { typeAnnotation: typeOfExpression(item.argument, true) })
           : item && typeOfExpression(item, true),
       );
       return isConst && !items.includes(null)
-        ? syntax(node, 'TSTupleType', { elementTypes: items })
-        : unevaluated(node);
+        ? syntaxNode(node, 'TSTupleType', { elementTypes: items })
+        : unevaluatedType(node);
     }
     case 'ObjectExpression':
       return typeOfObject(node, isConst);
@@ -110,14 +112,14 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
       const [value] = node.arguments;
       const isFrozen =
         namePath(node.callee)?.join('.') === 'Object.freeze' && value !== undefined && value.type !== 'SpreadElement';
-      return isFrozen ? typeOfExpression(value, isFlatObject(value)) : unevaluated(node);
+      return isFrozen ? typeOfExpression(value, isFlatObject(value)) : unevaluatedType(node);
     }
     case 'Identifier':
     case 'MemberExpression':
-      return namePath(node) === undefined ? unevaluated(node) : syntax(node, 'TSTypeQuery', { exprName: node });
+      return namePath(node) === undefined ? unevaluatedType(node) : syntaxNode(node, 'TSTypeQuery', { exprName: node });
     default:
       return node.type === 'Literal' && node.raw === 'null'
-        ? syntax(node, 'TSNullKeyword', {})
+        ? syntaxNode(node, 'TSNullKeyword', {})
         : literalType(node, literalValue(node));
   }
 }
@@ -140,29 +142,29 @@ function isFlatObject(node: Expression): boolean {
 function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
   const members = node.properties.map((member) => {
     if (member.type === 'SpreadElement' || member.computed) return undefined;
-    return property(member.key, isConst ? typeOfExpression(member.value, true) : unevaluated(member.value));
+    return propertyNode(member.key, isConst ? typeOfExpression(member.value, true) : unevaluatedType(member.value));
   });
-  return members.includes(undefined) ? unevaluated(node) : syntax(node, 'TSTypeLiteral', { members });
+  return members.includes(undefined) ? unevaluatedType(node) : syntaxNode(node, 'TSTypeLiteral', { members });
 }
 
 function enumMembers({
   id: owner,
   body,
 }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
-  const values = new Map<string, EnumValue>();
-  const numbers = new Map<string, number>();
-  let next: EnumValue = 0;
+  const memberValues = new Map<string, EnumValue>();
+  const memberNumbers = new Map<string, number>();
+  let nextEnumValue: EnumValue = 0;
   return body.members.map((member) => {
     const { id, initializer } = member;
-    const value = initializer === null ? next : evaluate(initializer, values);
+    const value = initializer === null ? nextEnumValue : evaluate(initializer, memberValues);
     const name = id.type === 'Identifier' ? id.name : String(literalValue(id));
-    values.set(name, value).set(`${owner.name}.${name}`, value);
-    if (typeof value === 'number' && Number.isFinite(value)) numbers.set(name, value);
-    next = typeof value === 'number' ? value + 1 : undefined;
+    memberValues.set(name, value).set(`${owner.name}.${name}`, value);
+    if (typeof value === 'number' && Number.isFinite(value)) memberNumbers.set(name, value);
+    nextEnumValue = typeof value === 'number' ? value + 1 : undefined;
     // An initializer that could not be evaluated here may refer to a constant or to another enum.
     const type =
       value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
-    return { key: id, type: asMember(type, { owner, name, numbers }) };
+    return { key: id, type: asEnumMemberType(type, { owner, name, numbers: memberNumbers }) };
   });
 }
 
@@ -177,11 +179,13 @@ function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): En
   const path = namePath(node);
   if (path !== undefined) return earlier.get(path.join('.'));
   if (node.type !== 'BinaryExpression' || node.left.type === 'PrivateIdentifier') return literalValue(node);
-  const [left, right] = [evaluate(node.left, earlier), evaluate(node.right, earlier)];
-  return typeof left === 'number' && typeof right === 'number' ? OPERATORS[node.operator]?.(left, right) : undefined;
+  const [leftOperand, rightOperand] = [evaluate(node.left, earlier), evaluate(node.right, earlier)];
+  return typeof leftOperand === 'number' && typeof rightOperand === 'number'
+    ? BINARY_OPERATORS[node.operator]?.(leftOperand, rightOperand)
+    : undefined;
 }
 
-const OPERATORS: Readonly<Record<string, (left: number, right: number) => number>> = {
+const BINARY_OPERATORS: Readonly<Record<string, (left: number, right: number) => number>> = {
   '<<': (left, right) => left << right,
   '|': (left, right) => left | right,
   '&': (left, right) => left & right,
@@ -211,11 +215,13 @@ export function literalValue(literal: Expression): LiteralValue | undefined {
 }
 
 function literalType(at: Spanned, value: LiteralValue | undefined): TSType {
-  return value === undefined ? unevaluated(at) : syntax(at, 'TSLiteralType', { literal: { type: 'Literal', value } });
+  return value === undefined
+    ? unevaluatedType(at)
+    : syntaxNode(at, 'TSLiteralType', { literal: { type: 'Literal', value } });
 }
 
-function property(key: Spanned, type: TSType): unknown {
-  return syntax(key, 'TSPropertySignature', {
+function propertyNode(key: Spanned, type: TSType): unknown {
+  return syntaxNode(key, 'TSPropertySignature', {
     key,
     computed: false,
     optional: false,
@@ -223,10 +229,10 @@ function property(key: Spanned, type: TSType): unknown {
   });
 }
 
-function unevaluated(at: Spanned): TSType {
-  return syntax(at, UNEVALUATED, {});
+function unevaluatedType(at: Spanned): TSType {
+  return syntaxNode(at, UNEVALUATED_NODE_TYPE, {});
 }
 
-function syntax({ start, end }: Spanned, type: string, parts: object): TSType {
+function syntaxNode({ start, end }: Spanned, type: string, parts: object): TSType {
   return { type, start, end, isSynthetic: true, ...parts } as Spanned as TSType;
 }

@@ -15,19 +15,22 @@ export function lowerKey(text: string, request: RequestModel, shapes: Shapes): L
       hint: 'remove the tag, and call the method with affinity: { ownerOf }',
     };
   const { parameters } = request;
-  const [only, second] = parameters;
+  const [firstParameter, secondParameter] = parameters;
   const [written = ''] = text.split(/\s/u);
-  const path = only && !second && written !== only.name && !written.includes('.') ? `${only.name}.${written}` : written;
+  const path =
+    firstParameter && !secondParameter && written !== firstParameter.name && !written.includes('.')
+      ? `${firstParameter.name}.${written}`
+      : written;
   const [name, fieldName, ...deeper] = path.split('.');
   const parameter = parameters.find((one) => one.name === name);
-  const keys =
+  const keyFields =
     parameter && fieldName !== undefined ? fieldsNamed(shapes.objectsOf(parameter.type), fieldName) : [parameter];
-  if (deeper.length > 0 || !keys.every((key) => key !== undefined))
+  if (deeper.length > 0 || !keyFields.every((key) => key !== undefined))
     return {
       message: `'@ownerOf' needs the name of a parameter or of its field, got '${written}'`,
       hint: "write it like '@ownerOf room' or '@ownerOf message.room'",
     };
-  if (parameter?.optional || keys.some(({ optional, type }) => optional || !isKeyType(type)))
+  if (parameter?.optional || keyFields.some(({ optional, type }) => optional || !isKeyType(type)))
     return {
       message: `'@ownerOf' needs a required string or integer, and '${written}' is none`,
       hint: 'give it a type such as string, uint32 or bigint',
@@ -44,11 +47,11 @@ function fieldsNamed(objects: readonly ObjectType[] | undefined, name: string): 
 }
 
 function isKeyType(type: TypeModel): boolean {
-  const bare = withoutLimits(type);
-  if (bare.kind === 'choice') return bare.members.every(isKeyType);
-  if (bare.kind === 'literals')
-    return bare.values.every((value) =>
+  const unwrappedType = withoutLimits(type);
+  if (unwrappedType.kind === 'choice') return unwrappedType.members.every(isKeyType);
+  if (unwrappedType.kind === 'literals')
+    return unwrappedType.values.every((value) =>
       typeof value === 'number' ? Number.isSafeInteger(value) : typeof value !== 'boolean',
     );
-  return bare.kind === 'scalar' && /^(?:string|bigint|u?int\d+)$/u.test(bare.scalar);
+  return unwrappedType.kind === 'scalar' && /^(?:string|bigint|u?int\d+)$/u.test(unwrappedType.scalar);
 }

@@ -7,7 +7,7 @@ import { SCALAR_TEXTS } from '../type-text.ts';
 import { type Report, reporters, type Tags } from './doc-tags.ts';
 import type { TypeLowering } from './lower-type.ts';
 import { describedUnion } from './lower-union.ts';
-import { NOT_UTF8 } from './refusals.ts';
+import { NOT_UTF8_REFUSAL } from './refusals.ts';
 
 /**
  * Applies limit tags such as `@max` and `@pattern` to a type. In a union, each limit is applied to
@@ -21,36 +21,39 @@ export function withLimits(
   const { report, warn } = reporters(lowering, file);
   const limits = readLimits(tags, report, warn);
   if (type === undefined) return undefined;
-  const unused = new Set(limits);
-  const place = (part: TypeModel): TypeModel => {
-    const bare = unwrapAlias(part);
-    if (bare.kind === 'nullable' || bare.kind === 'undefinable') return { kind: bare.kind, inner: place(bare.inner) };
-    if (bare.kind === 'choice') return { kind: 'choice', members: bare.members.map(place) };
-    if (bare.kind === 'shape') return bare.shape.isMixed === true ? placeInMembers(bare.shape) : part;
-    const applicable = limits.filter(({ name }) => APPLICABLE_TYPES[name].includes(categoryOf(bare)));
-    for (const limit of applicable) unused.delete(limit);
-    const fitting = applicable
-      .filter((limit) => isInRange(bare, limit, report))
-      .map((limit) => toItemCount(bare, limit));
-    if (fitting.length === 0) return part;
-    const pattern = fitting.find(({ name }) => name === 'pattern');
+  const unusedLimits = new Set(limits);
+  const applyLimits = (part: TypeModel): TypeModel => {
+    const unwrappedType = unwrapAlias(part);
+    if (unwrappedType.kind === 'nullable' || unwrappedType.kind === 'undefinable')
+      return { kind: unwrappedType.kind, inner: applyLimits(unwrappedType.inner) };
+    if (unwrappedType.kind === 'choice') return { kind: 'choice', members: unwrappedType.members.map(applyLimits) };
+    if (unwrappedType.kind === 'shape')
+      return unwrappedType.shape.isMixed === true ? placeInMembers(unwrappedType.shape) : part;
+    const applicable = limits.filter(({ name }) => APPLICABLE_TYPES[name].includes(categoryOf(unwrappedType)));
+    for (const limit of applicable) unusedLimits.delete(limit);
+    const inRangeLimits = applicable
+      .filter((limit) => isInRange(unwrappedType, limit, report))
+      .map((limit) => toItemCount(unwrappedType, limit));
+    if (inRangeLimits.length === 0) return part;
+    const patternLimit = inRangeLimits.find(({ name }) => name === 'pattern');
     return {
       kind: 'limited',
       inner: part,
-      limits: Object.fromEntries(fitting.map(({ name, value }) => [name, value])),
-      patternAt: pattern === undefined || file.isInstalled ? undefined : rangeOf(file, pattern.tag),
+      limits: Object.fromEntries(inRangeLimits.map(({ name, value }) => [name, value])),
+      patternAt: patternLimit === undefined || file.isInstalled ? undefined : rangeOf(file, patternLimit.tag),
     };
   };
   const placeInMembers = (shape: Shape): TypeModel => {
     const members = lowering.shapes.membersOf(shape) ?? [];
-    return describedUnion(lowering, members.map(place), {
+    return describedUnion(lowering, members.map(applyLimits), {
       node: shape.at,
       place: { scope: file.scope, inlineName: `Limited${shape.name}` },
     });
   };
-  const limited = limits.length === 0 ? type : place(type);
-  for (const { tag, name } of unused) report(tag, `'@${name}' cannot be used with this type`, WRONG_TYPE_HINTS[name]);
-  return limited;
+  const limitedType = limits.length === 0 ? type : applyLimits(type);
+  for (const { tag, name } of unusedLimits)
+    report(tag, `'@${name}' cannot be used with this type`, WRONG_TYPE_HINTS[name]);
+  return limitedType;
 }
 
 interface Limit {
@@ -67,20 +70,24 @@ function readLimits(tags: readonly DocTag[], report: Report, warn: Report): read
     const { name } = tag;
     if (!isLimit(name)) continue;
     if (limits.has(name)) report(tag, `duplicate tag '@${name}'`, 'remove one of them');
-    const bytes = name.endsWith('Length') ? readByteCount(tag.text) : undefined;
-    const value = name === 'pattern' ? readPattern(tag, report, warn) : (bytes ?? readNumber(tag, report, warn));
-    if (value !== undefined) limits.set(name, { tag, name, value, isInBytes: bytes !== undefined });
+    const byteCount = name.endsWith('Length') ? readByteCount(tag.text) : undefined;
+    const value = name === 'pattern' ? readPattern(tag, report, warn) : (byteCount ?? readNumber(tag, report, warn));
+    if (value !== undefined) limits.set(name, { tag, name, value, isInBytes: byteCount !== undefined });
   }
-  for (const [low, high] of [
+  for (const [minTagName, maxTagName] of [
     ['min', 'max'],
     ['minLength', 'maxLength'],
   ] as const) {
-    const lowest = limits.get(low);
-    const highest = limits.get(high);
-    if (lowest === undefined || highest === undefined || lowest.value <= highest.value) continue;
-    report(highest.tag, `'@${low} ${lowest.value}' is greater than '@${high} ${highest.value}'`, 'swap the two values');
-    limits.delete(low);
-    limits.delete(high);
+    const lowerLimit = limits.get(minTagName);
+    const upperLimit = limits.get(maxTagName);
+    if (lowerLimit === undefined || upperLimit === undefined || lowerLimit.value <= upperLimit.value) continue;
+    report(
+      upperLimit.tag,
+      `'@${minTagName} ${lowerLimit.value}' is greater than '@${maxTagName} ${upperLimit.value}'`,
+      'swap the two values',
+    );
+    limits.delete(minTagName);
+    limits.delete(maxTagName);
   }
   return [...limits.values()];
 }
@@ -95,10 +102,10 @@ export function isLimit(name: string): name is keyof Limits {
  * unit.
  */
 function readByteCount(text: string): number | undefined {
-  const [, count, prefix = '', binary] = /^(\d+(?:\.\d+)?) ?([KMG])(i?)B\b/iu.exec(text) ?? [];
-  return count === undefined
+  const [, amountText, prefix = '', binaryMarker] = /^(\d+(?:\.\d+)?) ?([KMG])(i?)B\b/iu.exec(text) ?? [];
+  return amountText === undefined
     ? undefined
-    : Math.floor(Number(count) * (binary ? 1024 : 1000) ** ('KMG'.indexOf(prefix.toUpperCase()) + 1));
+    : Math.floor(Number(amountText) * (binaryMarker ? 1024 : 1000) ** ('KMG'.indexOf(prefix.toUpperCase()) + 1));
 }
 
 /**
@@ -130,12 +137,12 @@ function readNumber(tag: DocTag, report: Report, warn: Report): number | undefin
 }
 
 function readPattern(tag: DocTag, report: Report, warn: Report): string | undefined {
-  if (tag.text.includes('\ufffd')) return void report(tag, NOT_UTF8.message, NOT_UTF8.hint);
+  if (tag.text.includes('\ufffd')) return void report(tag, NOT_UTF8_REFUSAL.message, NOT_UTF8_REFUSAL.hint);
   // Strip the quotes from a pattern such as `"^a$"`. A quote before `^` or after `$` could never
   // match, so it cannot be meant as part of the pattern.
-  const [, , quoted] = /^(["'`])(\^.*|.*\$)\1$/u.exec(tag.text) ?? [];
-  const pattern = quoted ?? tag.text.replace(/^\/(.*)\/$/u, '$1');
-  if (quoted?.includes('\\\\') === true) {
+  const [, , quotedPattern] = /^(["'`])(\^.*|.*\$)\1$/u.exec(tag.text) ?? [];
+  const pattern = quotedPattern ?? tag.text.replace(/^\/(.*)\/$/u, '$1');
+  if (quotedPattern?.includes('\\\\') === true) {
     report(
       tag,
       "'@pattern' in quotes has a double backslash, which can mean two things",
@@ -151,7 +158,7 @@ function readPattern(tag: DocTag, report: Report, warn: Report): string | undefi
     );
     return undefined;
   }
-  if (quoted === undefined && /^(["'`]).*\1$/u.test(pattern))
+  if (quotedPattern === undefined && /^(["'`]).*\1$/u.test(pattern))
     warn(tag, "the quotes are part of this '@pattern'", `remove them; to match a quote, write [${pattern[0]}]`);
   if (/^\/.+\/[dgimsuvy]{1,3}$/u.test(tag.text)) {
     report(
@@ -180,20 +187,20 @@ function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Lim
     report(tag, message, hint);
     return false;
   };
-  const bare = withoutLimits(type);
-  if (isInBytes && itemBytes(bare) === undefined)
+  const unwrappedType = withoutLimits(type);
+  if (isInBytes && itemBytes(unwrappedType) === undefined)
     return refuse(
       `'@${name}' counts the characters or items of this type, not bytes`,
       'write their number, without a unit',
     );
-  if (bare.kind !== 'scalar' || typeof value === 'string' || !(name === 'min' || name === 'max')) return true;
-  const [lowest, highest] = RANGES[bare.scalar] ?? [-Infinity, Infinity];
-  if (value < lowest || value > highest)
+  if (unwrappedType.kind !== 'scalar' || typeof value === 'string' || !(name === 'min' || name === 'max')) return true;
+  const [scalarMin, scalarMax] = SCALAR_RANGES[unwrappedType.scalar] ?? [-Infinity, Infinity];
+  if (value < scalarMin || value > scalarMax)
     return refuse(
-      `'@${name} ${value}' is outside the range of ${bare.scalar}`,
-      `use a value from ${lowest} to ${highest}`,
+      `'@${name} ${value}' is outside the range of ${unwrappedType.scalar}`,
+      `use a value from ${scalarMin} to ${scalarMax}`,
     );
-  if (categoryOf(bare) === 'bigint' && !Number.isSafeInteger(value))
+  if (categoryOf(unwrappedType) === 'bigint' && !Number.isSafeInteger(value))
     return refuse(`'@${name}' of a bigint needs a whole number`, 'use a whole number of at most 2^53 - 1');
   return true;
 }
@@ -210,7 +217,7 @@ function itemBytes(type: TypeModel): number | undefined {
   return name === 'Uint8Array' || isTypedArrayName(name) ? globalThis[name].BYTES_PER_ELEMENT : undefined;
 }
 
-const RANGES: Readonly<Record<string, readonly [number, number]>> = {
+const SCALAR_RANGES: Readonly<Record<string, readonly [number, number]>> = {
   ...INTEGER_RANGES,
   uint64: [0, Infinity],
 };
@@ -220,9 +227,9 @@ const RANGES: Readonly<Record<string, readonly [number, number]>> = {
  * type.
  */
 function categoryOf(type: TypeModel): string {
-  const bare = withoutLimits(type);
-  if (bare.kind !== 'scalar') return bare.kind;
-  return bare.scalar === 'json' ? 'json' : SCALAR_TEXTS[bare.scalar];
+  const unwrappedType = withoutLimits(type);
+  if (unwrappedType.kind !== 'scalar') return unwrappedType.kind;
+  return unwrappedType.scalar === 'json' ? 'json' : SCALAR_TEXTS[unwrappedType.scalar];
 }
 
 const TYPES_WITH_LENGTH = ['string', 'Uint8Array', 'list', 'set', 'map', 'record', ...TYPED_ARRAY_NAMES];

@@ -13,26 +13,26 @@ export function lowerIndexedAccess(
   node: TSIndexedAccessType,
   place: TypePlace,
 ): TypeModel | undefined {
-  const object = lowering.lowerPart(node.objectType, place, '');
+  const objectType = lowering.lowerPart(node.objectType, place, '');
   const index = lowering.lowerPart(node.indexType, place, 'Key');
-  if (object === undefined || index === undefined) return undefined;
-  const keys = membersOf(index).flatMap((member): readonly (Key | undefined)[] => {
-    const bare = withoutLimits(member);
-    if (bare.kind === 'literals') return bare.values;
-    return [bare.kind === 'scalar' ? ANY_KEYS.get(bare.scalar) : undefined];
+  if (objectType === undefined || index === undefined) return undefined;
+  const indexKeys = membersOf(index).flatMap((member): readonly (IndexKey | undefined)[] => {
+    const unwrappedType = withoutLimits(member);
+    if (unwrappedType.kind === 'literals') return unwrappedType.values;
+    return [unwrappedType.kind === 'scalar' ? WILDCARD_KEYS.get(unwrappedType.scalar) : undefined];
   });
-  if (keys.includes(undefined)) return lowering.refuse(node.indexType, place, BAD_KEY);
-  return typeAtKeys(lowering, object, { keys: keys as readonly Key[], node, place });
+  if (indexKeys.includes(undefined)) return lowering.refuse(node.indexType, place, BAD_KEY_REFUSAL);
+  return typeAtKeys(lowering, objectType, { keys: indexKeys as readonly IndexKey[], node, place });
 }
 
 /** Returns the union of the types that `object` has at the given keys. */
 export function typeAtKeys(
   lowering: TypeLowering,
   object: TypeModel,
-  at: TypeAt & { readonly keys: readonly Key[] },
+  at: TypeAt & { readonly keys: readonly IndexKey[] },
 ): TypeModel | undefined {
   lowering.requireUntypedCodec();
-  const types = at.keys.flatMap((key) => typesAt(lowering, object, { ...at, key }));
+  const types = at.keys.flatMap((key) => typesAtKey(lowering, object, { ...at, key }));
   if (types.includes(undefined)) return undefined;
   // An inline object type can refer to itself through an indexed access. Printing its fields would
   // then never end, so it is printed by name.
@@ -41,23 +41,23 @@ export function typeAtKeys(
 }
 
 /** A property name, an array index, or a symbol that stands for any string or any number. */
-type Key = LiteralValue | typeof ANY_STRING | typeof ANY_NUMBER;
+type IndexKey = LiteralValue | typeof ANY_STRING_KEY | typeof ANY_NUMBER_KEY;
 
-const ANY_STRING: unique symbol = Symbol('string');
-const ANY_NUMBER: unique symbol = Symbol('number');
-const ANY_KEYS: ReadonlyMap<string, Key> = new Map<string, Key>([
-  ['string', ANY_STRING],
-  ['number', ANY_NUMBER],
+const ANY_STRING_KEY: unique symbol = Symbol('string');
+const ANY_NUMBER_KEY: unique symbol = Symbol('number');
+const WILDCARD_KEYS: ReadonlyMap<string, IndexKey> = new Map<string, IndexKey>([
+  ['string', ANY_STRING_KEY],
+  ['number', ANY_NUMBER_KEY],
 ]);
 
-function typesAt(
+function typesAtKey(
   lowering: TypeLowering,
   type: TypeModel,
-  at: TypeAt & { readonly key: Key },
+  at: TypeAt & { readonly key: IndexKey },
 ): readonly (TypeModel | undefined)[] {
   const { key, node, place } = at;
   const name = typeof key === 'symbol' ? undefined : String(key);
-  const missing = (): readonly undefined[] => {
+  const refuseMissingKey = (): readonly undefined[] => {
     const message = `${typeof key === 'symbol' ? `an index of type ${key.description}` : `property '${name}'`} does not exist on this type`;
     return [
       lowering.refuse(node, place, {
@@ -67,32 +67,33 @@ function typesAt(
       }),
     ];
   };
-  const bare = withoutLimits(type);
-  switch (bare.kind) {
+  const unwrappedType = withoutLimits(type);
+  switch (unwrappedType.kind) {
     case 'list':
-      return key === ANY_NUMBER || typeof key === 'number' ? [bare.item] : missing();
+      return key === ANY_NUMBER_KEY || typeof key === 'number' ? [unwrappedType.item] : refuseMissingKey();
     case 'tuple': {
-      if (key === ANY_NUMBER) return bare.rest === undefined ? bare.items : [...bare.items, bare.rest];
-      const item = typeof key === 'number' ? (bare.items[key] ?? bare.rest) : undefined;
-      return item === undefined
-        ? missing()
-        : [(key as number) < bare.required ? item : { kind: 'undefinable', inner: item }];
+      if (key === ANY_NUMBER_KEY)
+        return unwrappedType.rest === undefined ? unwrappedType.items : [...unwrappedType.items, unwrappedType.rest];
+      const itemType = typeof key === 'number' ? (unwrappedType.items[key] ?? unwrappedType.rest) : undefined;
+      return itemType === undefined
+        ? refuseMissingKey()
+        : [(key as number) < unwrappedType.required ? itemType : { kind: 'undefinable', inner: itemType }];
     }
     case 'record':
-      return [bare.value];
+      return [unwrappedType.value];
     case 'choice':
-      return bare.members.flatMap((member) => typesAt(lowering, member, at));
+      return unwrappedType.members.flatMap((member) => typesAtKey(lowering, member, at));
     case 'shape': {
-      const members = lowering.shapes.membersOf(bare.shape);
-      if (members !== undefined) return members.flatMap((member) => typesAt(lowering, member, at));
-      const types = propertyTypes(lowering, bare.shape, name);
-      if (types === undefined) return [lowering.refuse(node, place, CIRCULAR)];
+      const members = lowering.shapes.membersOf(unwrappedType.shape);
+      if (members !== undefined) return members.flatMap((member) => typesAtKey(lowering, member, at));
+      const types = propertyTypes(lowering, unwrappedType.shape, name);
+      if (types === undefined) return [lowering.refuse(node, place, CIRCULAR_REFUSAL)];
       // The property may be absent because its type was refused. That has already been reported, so
       // it is reported as missing only if there are no other errors.
-      return types.includes(undefined) && lowering.diagnostics.isEmpty ? missing() : types;
+      return types.includes(undefined) && lowering.diagnostics.isEmpty ? refuseMissingKey() : types;
     }
     default:
-      return missing();
+      return refuseMissingKey();
   }
 }
 
@@ -125,29 +126,31 @@ export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: 
   const type = lowering.lowerPart(node.typeAnnotation, place, '');
   if (type === undefined) return undefined;
   lowering.requireUntypedCodec();
-  const names = new Set<string | number>();
-  const keeps = (name: string, isString = false): boolean => {
-    names.add(!isString && /^-?\d+(?:\.\d+)?$/u.test(name) ? Number(name) : name);
+  const keyNames = new Set<string | number>();
+  const keepsKey = (name: string, isString = false): boolean => {
+    keyNames.add(!isString && /^-?\d+(?:\.\d+)?$/u.test(name) ? Number(name) : name);
     return false;
   };
-  const [object, other] = lowering.shapes.objectsOf(type, { keeps, isLookup: true }) ?? [];
-  if (object === undefined || other !== undefined) return lowering.refuse(node, place, NO_KEYS);
-  if (object.rest !== undefined) return scalar('string');
-  const members = [...names].map((name): TypeModel => ({ kind: 'literals', values: [name] }));
-  return members.length === 0 ? lowering.refuse(node, place, NO_KEYS) : unionOf(lowering, members, { node, place });
+  const [objectType, secondObject] = lowering.shapes.objectsOf(type, { keeps: keepsKey, isLookup: true }) ?? [];
+  if (objectType === undefined || secondObject !== undefined) return lowering.refuse(node, place, NO_KEYS_REFUSAL);
+  if (objectType.rest !== undefined) return scalar('string');
+  const members = [...keyNames].map((name): TypeModel => ({ kind: 'literals', values: [name] }));
+  return members.length === 0
+    ? lowering.refuse(node, place, NO_KEYS_REFUSAL)
+    : unionOf(lowering, members, { node, place });
 }
 
-const BAD_KEY: TypeRefusal = {
+const BAD_KEY_REFUSAL: TypeRefusal = {
   message: 'this type cannot be an index',
   hint: "write T['name'] or T[number]",
   checker: 'mayHelp',
 };
-const NO_KEYS: TypeRefusal = {
+const NO_KEYS_REFUSAL: TypeRefusal = {
   message: "'keyof' requires one object type with properties",
   hint: "list the names: 'a' | 'b'",
   checker: 'mayHelp',
 };
-const CIRCULAR: TypeRefusal = {
+const CIRCULAR_REFUSAL: TypeRefusal = {
   message: 'this type circularly references itself',
   hint: 'declare the type of the property by name',
 };

@@ -16,9 +16,9 @@ export function lowerTemplate(
   const types = node.types.map((type, index) => lowering.lowerPart(type, place, index + 1));
   if (types.includes(undefined)) return undefined;
   lowering.requireUntypedCodec();
-  const texts = node.quasis.map(({ value }) => value.cooked ?? '');
+  const literalTexts = node.quasis.map(({ value }) => value.cooked ?? '');
   return (
-    templateOf(texts, types as readonly TypeModel[]) ??
+    templateOf(literalTexts, types as readonly TypeModel[]) ??
     lowering.refuse(node, place, needsChecker('this template literal type'))
   );
 }
@@ -30,20 +30,20 @@ export function lowerTemplate(
 export function templateOf(texts: readonly string[], types: readonly TypeModel[]): TypeModel | undefined {
   const placeholders = types.map((type) => membersOf(type).flatMap(patternsFor));
   if (placeholders.flat().includes(undefined)) return undefined;
-  const pieces = texts.map(
+  const patternPieces = texts.map(
     (text, index) => `${escapePattern(text)}${placeholders[index] ? `(?:${placeholders[index].join('|')})` : ''}`,
   );
   return {
     kind: 'limited',
     inner: scalar('string'),
-    limits: { pattern: `^${pieces.join('')}$`, maxLength: MAX_TEXT_LENGTH },
+    limits: { pattern: `^${patternPieces.join('')}$`, maxLength: MAX_TEXT_LENGTH },
   };
 }
 
 function patternsFor(type: TypeModel): readonly (string | undefined)[] {
-  const bare = withoutLimits(type);
-  if (bare.kind === 'literals') return bare.values.map((value) => escapePattern(String(value)));
-  return [bare.kind === 'scalar' ? PLACEHOLDER_PATTERNS[bare.scalar] : undefined];
+  const unwrappedType = withoutLimits(type);
+  if (unwrappedType.kind === 'literals') return unwrappedType.values.map((value) => escapePattern(String(value)));
+  return [unwrappedType.kind === 'scalar' ? PLACEHOLDER_PATTERNS[unwrappedType.scalar] : undefined];
 }
 
 function escapePattern(text: string): string {

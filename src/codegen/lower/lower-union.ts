@@ -16,20 +16,25 @@ import { type ObjectType, objectBody } from './shapes.ts';
 
 /** Lowers `A | B`. */
 export function lowerUnion(lowering: TypeLowering, node: TSUnionType, place: TypePlace): TypeModel | undefined {
-  const nodes = flatten(node.types).filter(({ type }) => type !== 'TSNeverKeyword');
-  const values = nodes.filter(({ type }) => type !== 'TSNullKeyword' && type !== 'TSUndefinedKeyword');
-  const models = values.map((member, index) => lowering.lowerPart(member, place, values.length === 1 ? '' : index + 1));
-  if (models.includes(undefined)) return undefined;
-  const has = (keyword: string): boolean => nodes.some(({ type }) => type === keyword);
-  const absent = [...(has('TSNullKeyword') ? [NULL] : []), ...(has('TSUndefinedKeyword') ? [UNDEFINED] : [])];
-  return unionOf(lowering, [...(models as TypeModel[]), ...absent], { node, place });
+  const memberNodes = flattenUnion(node.types).filter(({ type }) => type !== 'TSNeverKeyword');
+  const nonNullishNodes = memberNodes.filter(({ type }) => type !== 'TSNullKeyword' && type !== 'TSUndefinedKeyword');
+  const memberModels = nonNullishNodes.map((member, index) =>
+    lowering.lowerPart(member, place, nonNullishNodes.length === 1 ? '' : index + 1),
+  );
+  if (memberModels.includes(undefined)) return undefined;
+  const hasKeyword = (keyword: string): boolean => memberNodes.some(({ type }) => type === keyword);
+  const nullishTypes = [
+    ...(hasKeyword('TSNullKeyword') ? [NULL_TYPE] : []),
+    ...(hasKeyword('TSUndefinedKeyword') ? [UNDEFINED_TYPE] : []),
+  ];
+  return unionOf(lowering, [...(memberModels as TypeModel[]), ...nullishTypes], { node, place });
 }
 
 /** Removes the parentheses and nesting of a union. */
-function flatten(types: readonly TSType[]): TSType[] {
+function flattenUnion(types: readonly TSType[]): TSType[] {
   return types.flatMap((type) => {
-    const bare = type.type === 'TSParenthesizedType' ? type.typeAnnotation : type;
-    return bare.type === 'TSUnionType' ? flatten(bare.types) : [bare];
+    const unwrappedType = type.type === 'TSParenthesizedType' ? type.typeAnnotation : type;
+    return unwrappedType.type === 'TSUnionType' ? flattenUnion(unwrappedType.types) : [unwrappedType];
   });
 }
 
@@ -45,11 +50,11 @@ export function unionOf(
   types: readonly TypeModel[],
   { node, place }: TypeAt,
 ): TypeModel | undefined {
-  const all = types.flatMap(membersOf);
-  const [hasNull, hasUndefined] = [all.includes(NULL), all.includes(UNDEFINED)];
+  const allMembers = types.flatMap(membersOf);
+  const [hasNull, hasUndefined] = [allMembers.includes(NULL_TYPE), allMembers.includes(UNDEFINED_TYPE)];
   /** The members, indexed by type key so that equal types appear only once. */
   const members = new Map<string, TypeModel>();
-  for (const member of all.filter((type) => type !== NULL && type !== UNDEFINED)) {
+  for (const member of allMembers.filter((type) => type !== NULL_TYPE && type !== UNDEFINED_TYPE)) {
     const key = lowering.keys.keyOf(member);
     if (!members.has(key)) members.set(key, member);
   }
@@ -59,32 +64,34 @@ export function unionOf(
       place,
       REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as TypeRefusal,
     );
-  const inner = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
-  const merged = members.size === 0 ? NULL : mergeMembers(lowering, [...members.values()], { node, place: inner });
-  const bare = unwrapAlias(merged);
-  // A JSON value can already be null, so it needs no `nullable` wrapper.
-  const holdsNull = bare.kind === 'scalar' && (bare.scalar === 'json' || bare.scalar === 'null');
-  const nullable: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: merged } : merged;
-  return hasUndefined ? { kind: 'undefinable', inner: nullable } : nullable;
+  const innerPlace = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
+  const mergedType =
+    members.size === 0 ? NULL_TYPE : mergeMembers(lowering, [...members.values()], { node, place: innerPlace });
+  const unwrappedType = unwrapAlias(mergedType);
+  // A JSON value can already be null, so it needs no `nullableType` wrapper.
+  const holdsNull =
+    unwrappedType.kind === 'scalar' && (unwrappedType.scalar === 'json' || unwrappedType.scalar === 'null');
+  const nullableType: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: mergedType } : mergedType;
+  return hasUndefined ? { kind: 'undefinable', inner: nullableType } : nullableType;
 }
 
 /**
- * Returns the members of a union, including {@link NULL} and {@link UNDEFINED}. Any other type is
- * its own only member. A shape is not split, even if it is a union of objects.
+ * Returns the members of a union, including {@link NULL_TYPE} and {@link UNDEFINED_TYPE}. Any other
+ * type is its own only member. A shape is not split, even if it is a union of objects.
  */
 export function membersOf(type: TypeModel): readonly TypeModel[] {
-  const bare = unwrapAlias(type);
-  if (bare === UNDEFINED) return [UNDEFINED];
-  if (bare.kind === 'nullable') return [...membersOf(bare.inner), NULL];
-  if (bare.kind === 'undefinable') return [...membersOf(bare.inner), UNDEFINED];
-  if (bare.kind === 'choice') return bare.members.flatMap(membersOf);
-  return [bare.kind === 'scalar' && bare.scalar === 'null' ? NULL : type];
+  const unwrappedType = unwrapAlias(type);
+  if (unwrappedType === UNDEFINED_TYPE) return [UNDEFINED_TYPE];
+  if (unwrappedType.kind === 'nullable') return [...membersOf(unwrappedType.inner), NULL_TYPE];
+  if (unwrappedType.kind === 'undefinable') return [...membersOf(unwrappedType.inner), UNDEFINED_TYPE];
+  if (unwrappedType.kind === 'choice') return unwrappedType.members.flatMap(membersOf);
+  return [unwrappedType.kind === 'scalar' && unwrappedType.scalar === 'null' ? NULL_TYPE : type];
 }
 
-const NULL: TypeModel = scalar('null');
+const NULL_TYPE: TypeModel = scalar('null');
 
 /** A placeholder for `undefined` in a list of union members. It is not a valid type by itself. */
-export const UNDEFINED: TypeModel = { kind: 'choice', members: [] };
+export const UNDEFINED_TYPE: TypeModel = { kind: 'choice', members: [] };
 
 /**
  * Combines the distinct members of a union into one type. The literals among them are merged into
@@ -92,26 +99,27 @@ export const UNDEFINED: TypeModel = { kind: 'choice', members: [] };
  */
 function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   if (members.length === 1) return members[0] as TypeModel;
-  const kinds: readonly string[] = members.map((member) => unwrapAlias(member).kind);
-  const shapes = members.filter((_, index) => kinds[index] === 'shape');
+  const memberKinds: readonly string[] = members.map((member) => unwrapAlias(member).kind);
+  const shapes = members.filter((_, index) => memberKinds[index] === 'shape');
   if (shapes.length === members.length) return mergeShapes(lowering, shapes, at);
-  const literals = mergeLiterals(members);
-  const isFirst = (index: number): boolean => kinds.indexOf(kinds[index] as string) === index;
-  const merged = members.flatMap((member, index) =>
-    kinds[index] !== 'literals' ? [member] : isFirst(index) && literals ? [literals] : [],
+  const mergedLiterals = mergeLiterals(members);
+  const isFirstOfKind = (index: number): boolean => memberKinds.indexOf(memberKinds[index] as string) === index;
+  const mergedMembers = members.flatMap((member, index) =>
+    memberKinds[index] !== 'literals' ? [member] : isFirstOfKind(index) && mergedLiterals ? [mergedLiterals] : [],
   );
-  const distinct = merged.filter((member) => !shapes.includes(member) || member === shapes[0]);
-  const descriptions = distinct.flatMap(describeValues);
+  const distinctMembers = mergedMembers.filter((member) => !shapes.includes(member) || member === shapes[0]);
+  const descriptions = distinctMembers.flatMap(describeValues);
   const areDistinguishable =
-    distinct.length === 1 || (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
-  const hasTooMany = literals?.kind === 'literals' && literals.values.length > MAX_MEMBERS;
-  if (!areDistinguishable || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, merged, at);
-  if (distinct.length === 1) return distinct[0] as TypeModel;
+    distinctMembers.length === 1 ||
+    (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
+  const hasTooMany = mergedLiterals?.kind === 'literals' && mergedLiterals.values.length > MAX_UNION_MEMBERS;
+  if (!areDistinguishable || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, mergedMembers, at);
+  if (distinctMembers.length === 1) return distinctMembers[0] as TypeModel;
   const place = { ...at.place, inlineName: `${at.place.inlineName}Object`, naming: undefined };
-  const objects = shapes.length > 1 ? mergeShapes(lowering, shapes, { node: at.node, place }) : shapes[0];
+  const mergedObjects = shapes.length > 1 ? mergeShapes(lowering, shapes, { node: at.node, place }) : shapes[0];
   return {
     kind: 'choice',
-    members: distinct.map((member) => (member === shapes[0] ? (objects as TypeModel) : member)),
+    members: distinctMembers.map((member) => (member === shapes[0] ? (mergedObjects as TypeModel) : member)),
   };
 }
 
@@ -131,8 +139,8 @@ export function describedUnion(lowering: TypeLowering, members: readonly TypeMod
 }
 
 function isMixed(type: TypeModel): boolean {
-  const bare = unwrapAlias(type);
-  return bare.kind === 'shape' && bare.shape.isMixed === true;
+  const unwrappedType = unwrapAlias(type);
+  return unwrappedType.kind === 'shape' && unwrappedType.shape.isMixed === true;
 }
 
 /**
@@ -141,19 +149,20 @@ function isMixed(type: TypeModel): boolean {
  */
 function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   const types = members.map(unwrapAlias);
-  const plain = new Set<string>(types.flatMap((type) => (type.kind === 'scalar' ? [type.scalar] : [])));
-  const all = new Set(types.flatMap((type) => (type.kind === 'literals' ? type.values : [])));
-  const values = [...all].filter((value) => !plain.has(typeof value));
-  if (values.length === 0) return undefined;
-  if (values.length === 2 && values.includes(true) && values.includes(false)) return scalar('boolean');
-  const first = types.findIndex(({ kind }) => kind === 'literals');
-  const own = types[first];
+  const scalarNames = new Set<string>(types.flatMap((type) => (type.kind === 'scalar' ? [type.scalar] : [])));
+  const allLiterals = new Set(types.flatMap((type) => (type.kind === 'literals' ? type.values : [])));
+  const uncoveredLiterals = [...allLiterals].filter((value) => !scalarNames.has(typeof value));
+  if (uncoveredLiterals.length === 0) return undefined;
+  if (uncoveredLiterals.length === 2 && uncoveredLiterals.includes(true) && uncoveredLiterals.includes(false))
+    return scalar('boolean');
+  const firstLiteralsIndex = types.findIndex(({ kind }) => kind === 'literals');
+  const firstLiteralsType = types[firstLiteralsIndex];
   // If one member already has all the literals, keep that member, because it may be a named alias.
-  const isAll =
-    own?.kind === 'literals' &&
-    own.values.length === values.length &&
-    own.values.every((value) => values.includes(value));
-  return isAll ? members[first] : { kind: 'literals', values };
+  const hasAllLiterals =
+    firstLiteralsType?.kind === 'literals' &&
+    firstLiteralsType.values.length === uncoveredLiterals.length &&
+    firstLiteralsType.values.every((value) => uncoveredLiterals.includes(value));
+  return hasAllLiterals ? members[firstLiteralsIndex] : { kind: 'literals', values: uncoveredLiterals };
 }
 
 function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
@@ -165,7 +174,7 @@ function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: 
       const objects = members.map((member) => lowering.shapes.objectsOf(member));
       if (objects.includes(undefined))
         lowering.diagnostics.report(range, `'${name}' circularly references itself`, 'write the properties out');
-      const body = discriminated(objects.flatMap((some) => some ?? []));
+      const body = discriminatedBody(objects.flatMap((some) => some ?? []));
       if (body === undefined) lowering.requireUntypedCodec();
       return body ?? { kind: 'anyOf', members };
     },
@@ -178,17 +187,17 @@ export function bodyOfObjects(
   objects: readonly ObjectType[],
   at: TypeAt & { readonly shape: Shape },
 ): ShapeBody {
-  const body = objects.length === 1 ? objectBody(objects[0] as ObjectType) : discriminated(objects);
+  const body = objects.length === 1 ? objectBody(objects[0] as ObjectType) : discriminatedBody(objects);
   if (body?.kind === 'struct' || body?.kind === 'union') return body;
   lowering.requireUntypedCodec();
-  const member = (object: ObjectType, index: number): TypeModel => {
+  const toMemberType = (object: ObjectType, index: number): TypeModel => {
     const place = { ...at.place, inlineName: `${at.shape.name}${index + 1}`, naming: undefined };
     return lowering.shapes.create(
       { node: at.node, place },
       { expression: { parts: [] }, read: () => objectBody(object) },
     );
   };
-  return body ?? { kind: 'anyOf', members: objects.map(member) };
+  return body ?? { kind: 'anyOf', members: objects.map(toMemberType) };
 }
 
 /**
@@ -196,32 +205,33 @@ export function bodyOfObjects(
  * union that share a category cannot be told apart by a simple type test.
  */
 function describeValues(type: TypeModel): readonly string[] {
-  const bare = withoutLimits(type);
-  if (bare.kind === 'literals') return [...new Set(bare.values.map((value) => typeof value))];
-  if (bare.kind === 'scalar') return [bare.scalar === 'json' ? 'json' : SCALAR_TEXTS[bare.scalar]];
-  return [bare.kind === 'tuple' ? 'list' : bare.kind === 'record' ? 'shape' : bare.kind];
+  const unwrappedType = withoutLimits(type);
+  if (unwrappedType.kind === 'literals') return [...new Set(unwrappedType.values.map((value) => typeof value))];
+  if (unwrappedType.kind === 'scalar')
+    return [unwrappedType.scalar === 'json' ? 'json' : SCALAR_TEXTS[unwrappedType.scalar]];
+  return [unwrappedType.kind === 'tuple' ? 'list' : unwrappedType.kind === 'record' ? 'shape' : unwrappedType.kind];
 }
 
 /** The maximum number of literals or variants in a union with a compact layout. */
-export const MAX_MEMBERS = 256;
+export const MAX_UNION_MEMBERS = 256;
 
 /**
  * Builds a discriminated union from object types: finds a required field whose literal values
  * differ between all of them, and creates a variant for each value. Returns `undefined` if the
  * objects cannot have that compact layout.
  */
-function discriminated(objects: readonly ObjectType[]): ShapeBody | undefined {
+function discriminatedBody(objects: readonly ObjectType[]): ShapeBody | undefined {
   if (objects.some(({ rest }) => rest !== undefined)) return undefined;
   const discriminant = objects[0]?.fields.find(({ name }) => {
-    const tags = objects.map(({ fields }) => literalsOf(fields, name));
-    return tags.every(({ length }) => length > 0) && new Set(tags.flat()).size === tags.flat().length;
+    const tagValues = objects.map(({ fields }) => literalsOf(fields, name));
+    return tagValues.every(({ length }) => length > 0) && new Set(tagValues.flat()).size === tagValues.flat().length;
   })?.name;
   if (discriminant === undefined) return undefined;
   const variants = objects.flatMap(({ fields }) => {
-    const others = fields.filter(({ name }) => name !== discriminant);
-    return literalsOf(fields, discriminant).map((tag) => ({ tag, fields: others }));
+    const otherFields = fields.filter(({ name }) => name !== discriminant);
+    return literalsOf(fields, discriminant).map((tag) => ({ tag, fields: otherFields }));
   });
-  return variants.length > MAX_MEMBERS ? undefined : { kind: 'union', discriminant, variants };
+  return variants.length > MAX_UNION_MEMBERS ? undefined : { kind: 'union', discriminant, variants };
 }
 
 /**

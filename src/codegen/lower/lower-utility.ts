@@ -11,7 +11,7 @@ import {
 import { literalText } from '../type-text.ts';
 import { optionality } from './lower-object.ts';
 import type { TypeAt, TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
-import { bodyOfObjects, membersOf, UNDEFINED, unionOf } from './lower-union.ts';
+import { bodyOfObjects, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
 import { INHERITED_NAMES, inheritedName, needsChecker } from './refusals.ts';
 import { isObjectType, type ObjectType, type Selection } from './shapes.ts';
 
@@ -33,9 +33,9 @@ export function lowerUtility(
   place: TypePlace,
 ): TypeModel | undefined {
   const name = path.join('.');
-  const [first, second] = args;
+  const [firstArgument, secondArgument] = args;
   const isKeyed = KEYED_TYPES.has(name);
-  if (first === undefined || args.length !== (isKeyed ? 2 : 1)) {
+  if (firstArgument === undefined || args.length !== (isKeyed ? 2 : 1)) {
     const hint = `write ${name}<${name === 'Record' ? 'string, T' : isKeyed ? "T, 'a' | 'b'" : 'T'}>`;
     return lowering.refuse(node, place, {
       message: `'${name}' requires ${isKeyed ? 'two type arguments' : 'one type argument'}`,
@@ -43,39 +43,41 @@ export function lowerUtility(
     });
   }
   const utility = new Utility(lowering, name, { node, place });
-  if (name === 'Record' && first.type === 'TSNeverKeyword') return utility.emptyObject();
-  const subject = lowering.lowerPart(first, place, name === 'Record' ? 'Key' : '');
+  if (name === 'Record' && firstArgument.type === 'TSNeverKeyword') return utility.emptyObject();
+  const subjectType = lowering.lowerPart(firstArgument, place, name === 'Record' ? 'Key' : '');
   const argument =
-    second?.type === 'TSUndefinedKeyword' && name === 'Exclude'
-      ? UNDEFINED
-      : second && lowering.lowerItem(second, place, 'Value');
-  if (subject === undefined || (second !== undefined && argument === undefined)) return undefined;
-  if (name === 'Record') return utility.record(subject, argument as TypeModel);
-  if (name === 'Exclude' || name === 'Extract') return utility.filter(subject, argument as TypeModel);
-  if (name === 'NonNullable') return utility.nonNullable(subject);
-  if (name !== 'Readonly') return utility.derive(subject, argument);
+    secondArgument?.type === 'TSUndefinedKeyword' && name === 'Exclude'
+      ? UNDEFINED_TYPE
+      : secondArgument && lowering.lowerItem(secondArgument, place, 'Value');
+  if (subjectType === undefined || (secondArgument !== undefined && argument === undefined)) return undefined;
+  if (name === 'Record') return utility.record(subjectType, argument as TypeModel);
+  if (name === 'Exclude' || name === 'Extract') return utility.filter(subjectType, argument as TypeModel);
+  if (name === 'NonNullable') return utility.nonNullable(subjectType);
+  if (name !== 'Readonly') return utility.derive(subjectType, argument);
   // The model marks only lists and tuples as read-only here. Whether a field is read-only makes no
   // difference on the wire.
-  const bare = unwrapAlias(subject);
-  return bare.kind === 'list' || bare.kind === 'tuple' ? { ...bare, readonly: true } : subject;
+  const unwrappedType = unwrapAlias(subjectType);
+  return unwrappedType.kind === 'list' || unwrappedType.kind === 'tuple'
+    ? { ...unwrappedType, readonly: true }
+    : subjectType;
 }
 
 /** Evaluates one use of a utility type, such as `Pick<User, 'id'>`. */
 class Utility {
   readonly #lowering: TypeLowering;
-  readonly #name: string;
-  readonly #at: TypeAt;
+  readonly #utilityName: string;
+  readonly #typeLocation: TypeAt;
 
   constructor(lowering: TypeLowering, name: string, { node, place }: TypeAt) {
     this.#lowering = lowering;
-    this.#name = name;
-    this.#at = { node, place: { ...place, naming: undefined } };
+    this.#utilityName = name;
+    this.#typeLocation = { node, place: { ...place, naming: undefined } };
   }
 
   /** Lowers `Record<never, T>`, which is an object without properties. */
   emptyObject(): TypeModel {
     this.#lowering.requireUntypedCodec();
-    return this.#lowering.shapes.create(this.#at, {
+    return this.#lowering.shapes.create(this.#typeLocation, {
       expression: { parts: [] },
       read: () => ({ kind: 'struct', fields: [] }),
     });
@@ -86,49 +88,57 @@ class Utility {
    * `undefined`.
    */
   filter(subject: TypeModel, argument: TypeModel): TypeModel | undefined {
-    const named = membersOf(argument).flatMap(plainValues);
-    if (named.includes(NOT_A_LITERAL))
+    const namedValues = membersOf(argument).flatMap(plainValues);
+    if (namedValues.includes(NOT_A_LITERAL))
       return this.#lowering.refuse(
-        this.#at.node,
-        this.#at.place,
-        needsChecker(`'${this.#name}' of other types than literals`),
+        this.#typeLocation.node,
+        this.#typeLocation.place,
+        needsChecker(`'${this.#utilityName}' of other types than literals`),
       );
-    const keeps = (value: PlainValue): boolean => named.includes(value) === (this.#name === 'Extract');
-    const kept = membersOf(subject).flatMap((member): readonly TypeModel[] => {
-      const bare = unwrapAlias(member);
-      if (bare.kind === 'literals')
-        return bare.values.filter(keeps).map((value) => ({ kind: 'literals', values: [value] }));
-      return plainValues(member).some(keeps) ? [member] : [];
+    const keepsValue = (value: PlainValue): boolean =>
+      namedValues.includes(value) === (this.#utilityName === 'Extract');
+    const keptMembers = membersOf(subject).flatMap((member): readonly TypeModel[] => {
+      const unwrappedType = unwrapAlias(member);
+      if (unwrappedType.kind === 'literals')
+        return unwrappedType.values.filter(keepsValue).map((value) => ({ kind: 'literals', values: [value] }));
+      return plainValues(member).some(keepsValue) ? [member] : [];
     });
     this.#lowering.requireUntypedCodec();
-    return unionOf(this.#lowering, kept, this.#at);
+    return unionOf(this.#lowering, keptMembers, this.#typeLocation);
   }
 
   nonNullable(type: TypeModel): TypeModel | undefined {
-    const bare = unwrapAlias(type);
-    if (bare.kind === 'nullable' || bare.kind === 'undefinable') return this.nonNullable(bare.inner);
-    if (bare.kind !== 'scalar' || bare.scalar !== 'null') return type;
+    const unwrappedType = unwrapAlias(type);
+    if (unwrappedType.kind === 'nullable' || unwrappedType.kind === 'undefinable')
+      return this.nonNullable(unwrappedType.inner);
+    if (unwrappedType.kind !== 'scalar' || unwrappedType.scalar !== 'null') return type;
     return this.#refuse('nothing is left of this type without null', 'remove it');
   }
 
   record(key: TypeModel, value: TypeModel): TypeModel | undefined {
-    const bare = unwrapAlias(key);
-    if (bare.kind === 'scalar' && bare.scalar === 'string') return { kind: 'record', value };
-    const names = literalNames(key);
-    if (bare.kind === 'literals' && bare.values.some((value) => typeof value === 'number'))
+    const unwrappedType = unwrapAlias(key);
+    if (unwrappedType.kind === 'scalar' && unwrappedType.scalar === 'string') return { kind: 'record', value };
+    const keyNames = literalNames(key);
+    if (unwrappedType.kind === 'literals' && unwrappedType.values.some((value) => typeof value === 'number'))
       this.#lowering.requireUntypedCodec();
-    if (names === undefined)
+    if (keyNames === undefined)
       return this.#refuse("the keys of a 'Record' must be string or string literals", 'use Map<K, T> for other keys');
-    const inherited = names.find((name) => INHERITED_NAMES.has(name));
-    const { node, place } = this.#at;
+    const inherited = keyNames.find((name) => INHERITED_NAMES.has(name));
+    const { node, place } = this.#typeLocation;
     if (inherited !== undefined) return this.#lowering.refuse(node, place, inheritedName(inherited));
-    const at = rangeOf(place.scope.file, node);
-    return this.#lowering.shapes.create(this.#at, {
-      key: `Record ${JSON.stringify(names)} ${this.#lowering.keys.keyOf(value)}`,
+    const sourceRange = rangeOf(place.scope.file, node);
+    return this.#lowering.shapes.create(this.#typeLocation, {
+      key: `Record ${JSON.stringify(keyNames)} ${this.#lowering.keys.keyOf(value)}`,
       expression: { parts: [key, value], text: (parts) => `Record<${parts.join(', ')}>` },
       read: () => ({
         kind: 'struct',
-        fields: names.map((name) => ({ name, type: value, optional: false, allowsUndefined: false, at })),
+        fields: keyNames.map((name) => ({
+          name,
+          type: value,
+          optional: false,
+          allowsUndefined: false,
+          at: sourceRange,
+        })),
       }),
     });
   }
@@ -137,15 +147,15 @@ class Utility {
    * Lowers `Partial`, `Required`, `Pick` and `Omit`. `argument` holds the keys for the last two.
    */
   derive(subject: TypeModel, argument: TypeModel | undefined): TypeModel | undefined {
-    const name = this.#name;
-    const bare = unwrapAlias(subject);
+    const name = this.#utilityName;
+    const unwrappedType = unwrapAlias(subject);
     // As in TypeScript, `Partial<T | null>` is `Partial<T> | null`.
-    if (argument === undefined && (bare.kind === 'nullable' || bare.kind === 'undefinable')) {
-      const inner = this.derive(bare.inner, undefined);
-      return inner === undefined ? undefined : { kind: bare.kind, inner };
+    if (argument === undefined && (unwrappedType.kind === 'nullable' || unwrappedType.kind === 'undefinable')) {
+      const innerType = this.derive(unwrappedType.inner, undefined);
+      return innerType === undefined ? undefined : { kind: unwrappedType.kind, inner: innerType };
     }
-    if (bare.kind === 'record' && argument === undefined) {
-      const { type: inner } = optionality(bare.value, true);
+    if (unwrappedType.kind === 'record' && argument === undefined) {
+      const { type: inner } = optionality(unwrappedType.value, true);
       return { kind: 'record', value: name === 'Partial' ? { kind: 'undefinable', inner } : inner };
     }
     const keys = argument === undefined ? [] : literalNames(argument);
@@ -154,22 +164,25 @@ class Utility {
         `the second type argument of '${name}' must be property names`,
         "write them as string literals: 'a' | 'b'",
       );
-    if (bare.kind !== 'shape' || !isObjectType(bare))
+    if (unwrappedType.kind !== 'shape' || !isObjectType(unwrappedType))
       return this.#refuse(`'${name}' requires an object type`, `use the type without ${name}`);
-    const selected = keys.length === 0 ? '' : `, ${keys.map(literalText).join(' | ')}`;
-    const at = { ...this.#at, place: { ...this.#at.place, inlineName: `${name}Of${nameOfTypes([subject])}` } };
-    return this.#lowering.shapes.create(at, {
-      key: `${name} ${this.#lowering.keys.keyOf(bare)} ${JSON.stringify([...keys].sort())}`,
-      expression: { parts: [subject], text: ([part]) => `${name}<${part}${selected}>` },
-      read: (shape) => this.#body(bare.shape, { keys, shape }) ?? { kind: 'struct', fields: [] },
+    const selectedKeysText = keys.length === 0 ? '' : `, ${keys.map(literalText).join(' | ')}`;
+    const typeLocation = {
+      ...this.#typeLocation,
+      place: { ...this.#typeLocation.place, inlineName: `${name}Of${nameOfTypes([subject])}` },
+    };
+    return this.#lowering.shapes.create(typeLocation, {
+      key: `${name} ${this.#lowering.keys.keyOf(unwrappedType)} ${JSON.stringify([...keys].sort())}`,
+      expression: { parts: [subject], text: ([part]) => `${name}<${part}${selectedKeysText}>` },
+      read: (shape) => this.#deriveBody(unwrappedType.shape, { keys, shape }) ?? { kind: 'struct', fields: [] },
     });
   }
 
-  #body(
+  #deriveBody(
     source: Shape,
     { keys, shape }: { readonly keys: readonly string[]; readonly shape: Shape },
   ): ShapeBody | undefined {
-    const name = this.#name;
+    const name = this.#utilityName;
     const { shapes } = this.#lowering;
     // The properties that `Pick` and `Omit` leave out are not lowered, so they may have any type.
     const selection: Selection | undefined = KEYED_TYPES.has(name)
@@ -186,27 +199,32 @@ class Utility {
         `'${name}' cannot be applied to a union of objects`,
         `apply ${name} to the members of the union that need it`,
       );
-    const unknown =
+    const unknownKey =
       name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
-    if (unknown !== undefined)
-      this.#refuse(`property '${unknown}' does not exist on type '${source.name}'`, 'check the spelling');
+    if (unknownKey !== undefined)
+      this.#refuse(`property '${unknownKey}' does not exist on type '${source.name}'`, 'check the spelling');
     if (name === 'Omit' && objects[0]?.rest !== undefined) this.#warnOfIndexSignature(source, keys);
-    const change = name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
-    const changed = objects.map(
-      ({ fields, rest }): ObjectType => ({ fields: fields.map(change), rest: name === 'Pick' ? undefined : rest }),
+    const changeField =
+      name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
+    const changedObjects = objects.map(
+      ({ fields, rest }): ObjectType => ({ fields: fields.map(changeField), rest: name === 'Pick' ? undefined : rest }),
     );
-    return bodyOfObjects(this.#lowering, changed, { ...this.#at, shape });
+    return bodyOfObjects(this.#lowering, changedObjects, { ...this.#typeLocation, shape });
   }
 
   #warnOfIndexSignature(source: Shape, keys: readonly string[]): void {
-    const { file } = this.#at.place.scope;
+    const { file } = this.#typeLocation.place.scope;
     if (file.isInstalled) return;
     const message = `'Omit' does not keep ${keys.map(literalText).join(', ')} from being sent, because '${source.name}' has an index signature`;
-    this.#lowering.diagnostics.warn(rangeOf(file, this.#at.node), message, 'name the properties to send with Pick');
+    this.#lowering.diagnostics.warn(
+      rangeOf(file, this.#typeLocation.node),
+      message,
+      'name the properties to send with Pick',
+    );
   }
 
   #refuse(message: string, hint: string): undefined {
-    return this.#lowering.refuse(this.#at.node, this.#at.place, { message, hint });
+    return this.#lowering.refuse(this.#typeLocation.node, this.#typeLocation.place, { message, hint });
   }
 }
 
@@ -215,10 +233,10 @@ class Utility {
  * yields the placeholder `NOT_A_LITERAL`.
  */
 function plainValues(type: TypeModel): readonly PlainValue[] {
-  const bare = unwrapAlias(type);
-  if (bare === UNDEFINED) return [undefined];
-  if (bare.kind === 'literals') return bare.values;
-  return [bare.kind === 'scalar' && bare.scalar === 'null' ? null : NOT_A_LITERAL];
+  const unwrappedType = unwrapAlias(type);
+  if (unwrappedType === UNDEFINED_TYPE) return [undefined];
+  if (unwrappedType.kind === 'literals') return unwrappedType.values;
+  return [unwrappedType.kind === 'scalar' && unwrappedType.scalar === 'null' ? null : NOT_A_LITERAL];
 }
 
 type PlainValue = LiteralValue | null | undefined | typeof NOT_A_LITERAL;
@@ -239,9 +257,9 @@ function toRequired(field: Field): Field {
  * type.
  */
 function literalNames(type: TypeModel): readonly string[] | undefined {
-  const bare = unwrapAlias(type);
-  if (bare.kind !== 'literals') return undefined;
-  return bare.values.every((value) => typeof value === 'string' || typeof value === 'number')
-    ? bare.values.map(String)
+  const unwrappedType = unwrapAlias(type);
+  if (unwrappedType.kind !== 'literals') return undefined;
+  return unwrappedType.values.every((value) => typeof value === 'string' || typeof value === 'number')
+    ? unwrappedType.values.map(String)
     : undefined;
 }

@@ -4,7 +4,7 @@ import { docCommentBefore } from '../doc-comments.ts';
 import { nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
 import { checkStrayTags, checkTags } from './doc-tags.ts';
-import { typeOfConstant, typeOfEnum, typeOfEnumObject, UNEVALUATED } from './lower-constant.ts';
+import { typeOfConstant, typeOfEnum, typeOfEnumObject, UNEVALUATED_NODE_TYPE } from './lower-constant.ts';
 import { withLimits } from './lower-limits.ts';
 import { lowerObject } from './lower-object.ts';
 import type { Naming, TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
@@ -31,7 +31,7 @@ export class NamedTypes {
   readonly #instances = new Map<Declaration, Map<string, Instantiation>>();
   /** The shapes of recursive aliases that are still being lowered. */
   readonly #unfinishedShapes = new Set<Shape>();
-  readonly #values = new Map<Constant | Declaration, TypeModel | undefined>();
+  readonly #valueTypes = new Map<Constant | Declaration, TypeModel | undefined>();
 
   constructor(lowering: TypeLowering) {
     this.#lowering = lowering;
@@ -46,9 +46,10 @@ export class NamedTypes {
     const instances = this.#instances.get(declaration) ?? new Map<string, Instantiation>();
     this.#instances.set(declaration, instances);
     const key = typeArguments.map((type) => keys.keyOf(type)).join(' ');
-    const known = instances.get(key);
-    if (known !== undefined) return known.isRead ? typeOfInstance(known) : this.#recursive(known);
-    if (keys.deepest(typeArguments) >= MAX_DEPTH || instances.size >= MAX_INSTANCES) {
+    const knownInstance = instances.get(key);
+    if (knownInstance !== undefined)
+      return knownInstance.isRead ? typeOfInstance(knownInstance) : this.#recursiveTypeOf(knownInstance);
+    if (keys.deepest(typeArguments) >= MAX_ARGUMENT_DEPTH || instances.size >= MAX_INSTANTIATIONS) {
       const message = `'${declaration.name}' references itself with ever larger type arguments`;
       return this.#lowering.refuse(at.node, at.place, {
         message,
@@ -58,7 +59,7 @@ export class NamedTypes {
     if (instances.size === 0) checkStrayTags(this.#lowering, declaration);
     const instance: Instantiation = { place: placeOf(declaration, typeArguments), isRead: false };
     instances.set(key, instance);
-    instance.target = this.#read(declaration, instance.place);
+    instance.target = this.#readDeclaration(declaration, instance.place);
     instance.isRead = true;
     if (instance.recursive !== undefined) this.#finishRecursiveAlias(instance, instance.recursive.shape);
     return typeOfInstance(instance);
@@ -68,48 +69,56 @@ export class NamedTypes {
   typeOfValue(value: Constant | Declaration, at: TypeAt): TypeModel | undefined {
     this.#lowering.requireUntypedCodec();
     const { node, scope } = value;
-    const syntax = node.type === 'TSEnumDeclaration' ? typeOfEnumObject(node) : typeOfConstant(value as Constant);
-    if ((syntax.type as string) === UNEVALUATED)
-      return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED] as TypeRefusal);
+    const typeSyntax = node.type === 'TSEnumDeclaration' ? typeOfEnumObject(node) : typeOfConstant(value as Constant);
+    if ((typeSyntax.type as string) === UNEVALUATED_NODE_TYPE)
+      return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED_NODE_TYPE] as TypeRefusal);
     const inlineName = toPascalCase((node.id as { readonly name: string }).name);
-    if (!this.#values.has(value)) this.#values.set(value, this.#lowering.lower(syntax, { scope, inlineName }));
-    return this.#values.get(value);
+    if (!this.#valueTypes.has(value))
+      this.#valueTypes.set(value, this.#lowering.lower(typeSyntax, { scope, inlineName }));
+    return this.#valueTypes.get(value);
   }
 
-  #read({ node, file, statementStart }: Declaration, place: Instantiation['place']): TypeModel | undefined {
+  #readDeclaration({ node, file, statementStart }: Declaration, place: Instantiation['place']): TypeModel | undefined {
     const { tags } = docCommentBefore(file, statementStart);
     checkTags(this.#lowering, { file, tags, place: node.type === 'TSTypeAliasDeclaration' ? 'alias' : 'declaration' });
     if (node.type === 'TSEnumDeclaration') this.#lowering.requireUntypedCodec();
-    const lower = (syntax: TSType): TypeModel | undefined =>
+    const lowerSyntax = (syntax: TSType): TypeModel | undefined =>
       withLimits(this.#lowering, this.#lowering.lower(syntax, place), { file, tags });
-    const target =
+    const targetType =
       node.type === 'TSInterfaceDeclaration'
         ? lowerObject(this.#lowering, node, { place, expression: { parts: [] } })
-        : lower(node.type === 'TSEnumDeclaration' ? typeOfEnum(node) : node.typeAnnotation);
-    return target === undefined || isNamedBy(target, place.naming) ? target : aliasOf(place.naming, target);
+        : lowerSyntax(node.type === 'TSEnumDeclaration' ? typeOfEnum(node) : node.typeAnnotation);
+    return targetType === undefined || isNamedBy(targetType, place.naming)
+      ? targetType
+      : aliasOf(place.naming, targetType);
   }
 
   /**
    * Returns a placeholder shape for an alias that is referenced while it is still being lowered.
    */
-  #recursive(instance: Instantiation): TypeModel {
+  #recursiveTypeOf(instance: Instantiation): TypeModel {
     const { place } = instance;
     const { shapes } = this.#lowering;
-    const read = (): ShapeBody => {
+    const readBody = (): ShapeBody => {
       const { target } = instance;
       if (!instance.isRead) this.#refuseCycle(place);
       if (target === undefined) return { kind: 'anyOf', members: [] };
-      const bare = unwrapAlias(target);
-      return (bare.kind === 'shape' ? shapes.bodyOf(bare.shape) : undefined) ?? { kind: 'anyOf', members: [bare] };
+      const unwrappedType = unwrapAlias(target);
+      return (
+        (unwrappedType.kind === 'shape' ? shapes.bodyOf(unwrappedType.shape) : undefined) ?? {
+          kind: 'anyOf',
+          members: [unwrappedType],
+        }
+      );
     };
-    const members = (): readonly TypeModel[] => {
+    const readMembers = (): readonly TypeModel[] => {
       if (!instance.isRead) this.#refuseCycle(place);
       return instance.target === undefined ? [] : [instance.target];
     };
     this.#lowering.requireUntypedCodec();
     instance.recursive ??= shapes.create(
       { node: place.naming.declaration.node, place },
-      { expression: { parts: [] }, read, members },
+      { expression: { parts: [] }, read: readBody, members: readMembers },
     );
     instance.recursive.shape.isMixed = true;
     this.#unfinishedShapes.add(instance.recursive.shape);
@@ -128,7 +137,7 @@ export class NamedTypes {
         if (member.kind !== 'shape' || member.shape.isMixed !== true) continue;
         if (member.shape === shape) instance.target = this.#refuseCycle(instance.place);
         else if (!this.#unfinishedShapes.has(member.shape))
-          for (const inner of this.#lowering.shapes.membersOf(member.shape) ?? []) types.add(inner);
+          for (const innerMember of this.#lowering.shapes.membersOf(member.shape) ?? []) types.add(innerMember);
       }
     }
     this.#unfinishedShapes.delete(shape);
@@ -156,10 +165,10 @@ function placeOf(declaration: Declaration, typeArguments: readonly TypeModel[]):
       ? { parts: typeArguments, declaration, text: (parts) => `${name}<${parts.join(', ')}>` }
       : undefined,
   };
-  const environment = new Map(
+  const typeBindings = new Map(
     parametersOf(declaration).map((parameter, index) => [parameter.name.name, typeArguments[index]]),
   );
-  return { scope, inlineName: naming.name, environment, naming };
+  return { scope, inlineName: naming.name, environment: typeBindings, naming };
 }
 
 function aliasOf({ declaration, expression }: Naming, target: TypeModel): TypeModel {
@@ -186,7 +195,7 @@ export function parametersOf({ node }: Declaration): NonNullable<TSTypeAliasDecl
  * Type arguments that are nested this deep are assumed to grow without end, as in a generic type
  * that refers to itself with a larger argument.
  */
-const MAX_DEPTH = 16;
+const MAX_ARGUMENT_DEPTH = 16;
 
 /** A generic type with more instantiations than this is assumed to expand without end. */
-const MAX_INSTANCES = 10_000;
+const MAX_INSTANTIATIONS = 10_000;

@@ -5,18 +5,18 @@ import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from 
  * Comparing types by their full text would be slow, because nested types repeat their parts.
  */
 export class TypeKeys {
-  readonly #numbers = new Map<object | string, number>();
-  readonly #keys = new WeakMap<TypeModel, string>();
-  readonly #depths = new WeakMap<TypeModel | Shape, number>();
-  readonly #sizes = new WeakMap<TypeModel | Shape, number>();
+  readonly #idsByValue = new Map<object | string, number>();
+  readonly #keyCache = new WeakMap<TypeModel, string>();
+  readonly #depthCache = new WeakMap<TypeModel | Shape, number>();
+  readonly #partCountCache = new WeakMap<TypeModel | Shape, number>();
 
   /**
    * Returns a key that is the same for structurally equal types. Shapes are compared by identity.
    */
   keyOf(type: TypeModel): string {
-    const bare = unwrapAlias(type);
-    const key = this.#keys.get(bare) ?? this.#makeKey(bare);
-    this.#keys.set(bare, key);
+    const unwrappedType = unwrapAlias(type);
+    const key = this.#keyCache.get(unwrappedType) ?? this.#makeKey(unwrappedType);
+    this.#keyCache.set(unwrappedType, key);
     return key;
   }
 
@@ -24,13 +24,13 @@ export class TypeKeys {
    * Returns the nesting depth of a type. It is used to detect type arguments that grow without end.
    */
   depthOf(type: TypeModel): number {
-    const bare = unwrapAlias(type);
-    const node = bare.kind === 'shape' ? bare.shape : bare;
-    const known = this.#depths.get(node);
-    if (known !== undefined) return known;
-    const parts = partsWithin(bare);
+    const unwrappedType = unwrapAlias(type);
+    const node = unwrappedType.kind === 'shape' ? unwrappedType.shape : unwrappedType;
+    const cachedDepth = this.#depthCache.get(node);
+    if (cachedDepth !== undefined) return cachedDepth;
+    const parts = partsWithin(unwrappedType);
     const depth = parts.length === 0 ? 0 : 1 + this.deepest(parts);
-    this.#depths.set(node, depth);
+    this.#depthCache.set(node, depth);
     return depth;
   }
 
@@ -38,13 +38,13 @@ export class TypeKeys {
    * Returns the number of parts in a type. A part that occurs several times is counted each time.
    */
   sizeOf(type: TypeModel): number {
-    const bare = unwrapAlias(type);
-    const node = bare.kind === 'shape' ? bare.shape : bare;
-    const known = this.#sizes.get(node);
-    if (known !== undefined) return known;
-    const size = partsWithin(bare).reduce((sum, part) => sum + this.sizeOf(part), 1);
-    this.#sizes.set(node, size);
-    return size;
+    const unwrappedType = unwrapAlias(type);
+    const node = unwrappedType.kind === 'shape' ? unwrappedType.shape : unwrappedType;
+    const cachedPartCount = this.#partCountCache.get(node);
+    if (cachedPartCount !== undefined) return cachedPartCount;
+    const partCount = partsWithin(unwrappedType).reduce((sum, part) => sum + this.sizeOf(part), 1);
+    this.#partCountCache.set(node, partCount);
+    return partCount;
   }
 
   /** The depth of the deepest of several types. */
@@ -54,9 +54,9 @@ export class TypeKeys {
 
   /** Interns an object or a string: returns a number that is unique to it. */
   numberOf(value: object | string): number {
-    const number = this.#numbers.get(value) ?? this.#numbers.size;
-    this.#numbers.set(value, number);
-    return number;
+    const valueId = this.#idsByValue.get(value) ?? this.#idsByValue.size;
+    this.#idsByValue.set(value, valueId);
+    return valueId;
   }
 
   #makeKey(type: BareType): string {

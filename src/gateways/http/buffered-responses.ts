@@ -11,15 +11,15 @@ import { STALL_TIMEOUT_MS } from './request-memory.ts';
 export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
   readonly #clock: Pick<Clock, 'now'>;
-  readonly #drop: (response: TResponse) => void;
+  readonly #dropResponse: (response: TResponse) => void;
   /** The unread responses, ordered by the time of their last progress, oldest first. */
-  readonly #unread = new Map<TResponse, { readonly bytes: number; readonly since: number }>();
-  #bytes = 0;
+  readonly #unreadResponses = new Map<TResponse, { readonly bytes: number; readonly since: number }>();
+  #bufferedBytes = 0;
 
   constructor(limitBytes: number, clock: Pick<Clock, 'now'>, drop: (response: TResponse) => void) {
     this.#limitBytes = limitBytes;
     this.#clock = clock;
-    this.#drop = drop;
+    this.#dropResponse = drop;
   }
 
   /**
@@ -28,17 +28,17 @@ export class BufferedResponses<TResponse> {
    * other responses.
    */
   hold(response: TResponse, bytes: number): void {
-    this.#bytes -= this.#unread.get(response)?.bytes ?? 0;
-    this.#unread.delete(response);
-    if (bytes <= SMALL_BYTES) return;
+    this.#bufferedBytes -= this.#unreadResponses.get(response)?.bytes ?? 0;
+    this.#unreadResponses.delete(response);
+    if (bytes <= MAX_UNTRACKED_BYTES) return;
     const now = this.#clock.now();
-    this.#unread.set(response, { bytes, since: now });
-    this.#bytes += bytes;
-    for (const [oldest, { since }] of this.#unread) {
+    this.#unreadResponses.set(response, { bytes, since: now });
+    this.#bufferedBytes += bytes;
+    for (const [oldestResponse, { since }] of this.#unreadResponses) {
       const allowedBytes = now - since >= STALL_TIMEOUT_MS ? this.#limitBytes : maxOutputBytes(this.#limitBytes);
-      if (this.#bytes <= allowedBytes || oldest === response) return;
-      this.hold(oldest, 0);
-      this.#drop(oldest);
+      if (this.#bufferedBytes <= allowedBytes || oldestResponse === response) return;
+      this.hold(oldestResponse, 0);
+      this.#dropResponse(oldestResponse);
     }
   }
 }
@@ -47,4 +47,4 @@ export class BufferedResponses<TResponse> {
  * Responses up to this size are not counted, because a connection takes about this much memory
  * anyway.
  */
-const SMALL_BYTES = 65_536;
+const MAX_UNTRACKED_BYTES = 65_536;

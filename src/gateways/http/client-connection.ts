@@ -11,10 +11,10 @@ import { Deferred, waitFor } from '../../base/util/wait.ts';
  */
 export function createContinueSender(response: ServerResponse): (() => void) | undefined {
   if (response.req.headers.expect === undefined || response.req.httpVersion !== '1.1') return undefined;
-  let isSent = false;
+  let isContinueSent = false;
   return () => {
-    if (!isSent && !response.headersSent) response.writeContinue();
-    isSent = true;
+    if (!isContinueSent && !response.headersSent) response.writeContinue();
+    isContinueSent = true;
   };
 }
 
@@ -61,17 +61,17 @@ function wouldCloseEarly(response: ServerResponse): boolean {
 
 /**
  * Reads and discards the rest of a request. Resolves when the request is complete, when the client
- * disconnects or stops sending, or after `DISCARD_MS`.
+ * disconnects or stops sending, or after `DISCARD_TIMEOUT_MS`.
  */
 async function discardRequest(response: ServerResponse, clock: Clock): Promise<void> {
   const { req: request, socket } = response;
-  const finished = new Deferred<void>();
-  request.once('end', finished.resolve).resume();
-  response.once('close', finished.resolve);
-  for (const until = clock.now() + DISCARD_MS; clock.now() < until; ) {
+  const requestFinished = new Deferred<void>();
+  request.once('end', requestFinished.resolve).resume();
+  response.once('close', requestFinished.resolve);
+  for (const discardDeadline = clock.now() + DISCARD_TIMEOUT_MS; clock.now() < discardDeadline; ) {
     const previousBytesRead = socket?.bytesRead;
     if (
-      (await waitFor(finished.promise, { clock, ms: SILENCE_MS })) === 'done' ||
+      (await waitFor(requestFinished.promise, { clock, ms: SILENCE_TIMEOUT_MS })) === 'done' ||
       socket?.bytesRead === previousBytesRead
     )
       return;
@@ -79,10 +79,10 @@ async function discardRequest(response: ServerResponse, clock: Clock): Promise<v
 }
 
 /** How long the gateway keeps discarding a request body that it does not need. */
-export const DISCARD_MS = 60_000;
+export const DISCARD_TIMEOUT_MS = 60_000;
 
 /**
  * Discarding ends when the client sends nothing for this long. This is the default of nginx's
  * `lingering_timeout`.
  */
-const SILENCE_MS = 5_000;
+const SILENCE_TIMEOUT_MS = 5_000;

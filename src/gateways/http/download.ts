@@ -37,12 +37,12 @@ function contentDisposition(fileName: string): string {
   if (fileName === '') return 'attachment';
   // A name that is too long is cut at its beginning, to keep the file extension.
   const name = [...fileName.replace(/[\p{Cc}\p{Cs}\p{Bidi_Control}/\\]/gu, '_')].slice(-MAX_NAME_LENGTH).join('');
-  const plain = name.replace(/[^ -~]|["%]/gu, '_');
-  const encoded = encodeURIComponent(name).replace(
+  const asciiName = name.replace(/[^ -~]|["%]/gu, '_');
+  const encodedName = encodeURIComponent(name).replace(
     /['()*]/gu,
     (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`,
   );
-  return `attachment; filename="${plain}"${plain === name ? '' : `; filename*=UTF-8''${encoded}`}`;
+  return `attachment; filename="${asciiName}"${asciiName === name ? '' : `; filename*=UTF-8''${encodedName}`}`;
 }
 
 /**
@@ -55,7 +55,7 @@ export async function openDownload(
   items: AsyncIterator<unknown>,
   onBroken: (thrown: unknown) => Promise<Error>,
 ): Promise<Events> {
-  const read = async (): Promise<IteratorResult<Uint8Array, void>> => {
+  const readChunk = async (): Promise<IteratorResult<Uint8Array, void>> => {
     const { done, value } = await items.next();
     if (done) return DONE;
     if (isBytes(value)) return { value };
@@ -65,12 +65,12 @@ export async function openDownload(
       `Expected a Uint8Array for a download, got ${value === null ? 'null' : typeof value}`,
     );
   };
-  let first: IteratorResult<Uint8Array, void> | undefined = await read();
+  let firstResult: IteratorResult<Uint8Array, void> | undefined = await readChunk();
   const body: Events = {
     async next() {
-      const ready = first;
-      first = undefined;
-      return ready ?? read().catch(async (thrown) => Promise.reject(await onBroken(thrown)));
+      const bufferedResult = firstResult;
+      firstResult = undefined;
+      return bufferedResult ?? readChunk().catch(async (thrown) => Promise.reject(await onBroken(thrown)));
     },
     async return() {
       await items.return?.();

@@ -26,12 +26,12 @@ export class Drain {
    * The running requests, each with its Node.js response. A request that came through `fetch` has
    * none.
    */
-  readonly #running = new Map<AbortController, ServerResponse | undefined>();
+  readonly #runningRequests = new Map<AbortController, ServerResponse | undefined>();
   readonly #servers = new Set<Server>();
   readonly #sockets = new Set<Socket>();
   #state: 'open' | 'draining' | 'closed' = 'open';
-  #idle: Deferred<void> | undefined;
-  #closing: Promise<void> | undefined;
+  #becameIdle: Deferred<void> | undefined;
+  #closePromise: Promise<void> | undefined;
   #hasRequestTimeout = true;
 
   constructor(runtime: Runtime) {
@@ -46,31 +46,31 @@ export class Drain {
    */
   listen(address: string, listener: RequestListener): Promise<string> {
     return listenWithIpv4Fallback(address, async (at) => {
-      const parsed = typeof at === 'string' ? parseAddress(at) : undefined;
-      if (parsed === undefined) throw invalidArgument('address', 'host:port, for example 127.0.0.1:8080', at);
-      const http = createServer(SERVER_OPTIONS, listener).on('checkContinue', listener);
-      http.on('connection', (socket) => {
+      const parsedAddress = typeof at === 'string' ? parseAddress(at) : undefined;
+      if (parsedAddress === undefined) throw invalidArgument('address', 'host:port, for example 127.0.0.1:8080', at);
+      const httpServer = createServer(SERVER_OPTIONS, listener).on('checkContinue', listener);
+      httpServer.on('connection', (socket) => {
         this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)));
         // Node.js does not have an error listener on a socket at all times, and an unhandled error
         // would crash the process. The error can be ignored, because the `close` event that follows
         // ends the request.
         socket.on('error', () => undefined);
       });
-      await once(http.listen(parsed.port, parsed.host), 'listening').catch((error: Error) => {
+      await once(httpServer.listen(parsedAddress.port, parsedAddress.host), 'listening').catch((error: Error) => {
         throw bindError(error, { address: at, protocol: 'TCP' });
       });
       if (this.#state !== 'open') {
-        http.close();
+        httpServer.close();
         throw new RpcError('CANCELLED', `The gateway was closed before it listened on ${at}`);
       }
       // Accepting a connection can fail at any time, for example when the process has too many open
       // files.
-      http.on('error', ({ message }) =>
+      httpServer.on('error', ({ message }) =>
         this.#runtime.logger.warn('could not accept an HTTP connection', { reason: message }),
       );
-      if (!this.#hasRequestTimeout) http.requestTimeout = 0;
-      this.#servers.add(http);
-      return formatAddress(parsed.host, (http.address() as AddressInfo).port);
+      if (!this.#hasRequestTimeout) httpServer.requestTimeout = 0;
+      this.#servers.add(httpServer);
+      return formatAddress(parsedAddress.host, (httpServer.address() as AddressInfo).port);
     });
   }
 
@@ -80,7 +80,7 @@ export class Drain {
    */
   removeRequestTimeout(): void {
     this.#hasRequestTimeout = false;
-    for (const http of this.#servers) http.requestTimeout = 0;
+    for (const httpServer of this.#servers) httpServer.requestTimeout = 0;
   }
 
   /**
@@ -90,7 +90,7 @@ export class Drain {
    */
   begin(response?: ServerResponse): AbortController {
     const request = new AbortController();
-    this.#running.set(request, response);
+    this.#runningRequests.set(request, response);
     // The socket is saved now, because a destroyed request no longer refers to its socket.
     const socket = response?.req.socket;
     response?.once('close', () => {
@@ -106,8 +106,8 @@ export class Drain {
 
   /** Records that a request has ended. Idempotent. */
   end(request: AbortController): void {
-    this.#running.delete(request);
-    if (this.#running.size === 0) this.#idle?.resolve();
+    this.#runningRequests.delete(request);
+    if (this.#runningRequests.size === 0) this.#becameIdle?.resolve();
   }
 
   /**
@@ -115,31 +115,31 @@ export class Drain {
    * about a second after `graceMs`. Idempotent.
    */
   close(graceMs: number = DEFAULT_GRACE_MS): Promise<void> {
-    this.#closing ??= this.#close(graceMs);
-    return this.#closing;
+    this.#closePromise ??= this.#close(graceMs);
+    return this.#closePromise;
   }
 
   async #close(graceMs: number): Promise<void> {
     const { clock } = this.#runtime;
     this.#state = 'draining';
-    for (const response of this.#running.values()) announceClose(response);
+    for (const response of this.#runningRequests.values()) announceClose(response);
     // Connections that have never been used are closed now. Clients open connections in advance,
     // and `http.close()` would wait for the first request on each of them.
     for (const socket of this.#sockets) if (socket.bytesRead === 0) socket.destroy();
     const serversClosed = Promise.all([...this.#servers].map((http) => new Promise((resolve) => http.close(resolve))));
-    const drained = serversClosed.then(() => this.#whenIdle());
-    if (graceMs > 0) await waitFor(drained, { clock, ms: graceMs });
+    const requestsDrained = serversClosed.then(() => this.#whenIdle());
+    if (graceMs > 0) await waitFor(requestsDrained, { clock, ms: graceMs });
     this.#state = 'closed';
-    for (const request of this.#running.keys()) request.abort(GATEWAY_CLOSED);
-    await waitFor(drained, { clock, ms: ABORT_GRACE_MS });
-    for (const response of this.#running.values()) if (response !== undefined) cutOff(response, GATEWAY_CLOSED);
+    for (const request of this.#runningRequests.keys()) request.abort(GATEWAY_CLOSED);
+    await waitFor(requestsDrained, { clock, ms: ABORT_GRACE_MS });
+    for (const response of this.#runningRequests.values()) if (response !== undefined) cutOff(response, GATEWAY_CLOSED);
     for (const socket of this.#sockets) socket.destroy();
     await serversClosed;
   }
 
   #whenIdle(): Promise<void> | undefined {
-    this.#idle = this.#running.size === 0 ? undefined : new Deferred();
-    return this.#idle?.promise;
+    this.#becameIdle = this.#runningRequests.size === 0 ? undefined : new Deferred();
+    return this.#becameIdle?.promise;
   }
 }
 

@@ -61,11 +61,11 @@ export function eventStream<T>(
 class EventStream<T> implements Events {
   readonly #items: AsyncIterator<T>;
   readonly #settings: EventSettings<T>;
-  #first: Promise<IteratorResult<T>> | undefined;
+  #firstItem: Promise<IteratorResult<T>> | undefined;
   /** Resolves the pending call of `next()`, if there is one. */
-  #resolve: ((result: IteratorResult<EncodedEvent, void>) => void) | undefined;
+  #resolveNext: ((result: IteratorResult<EncodedEvent, void>) => void) | undefined;
   #waitingSince = 0;
-  #keepAlive: ScheduledTask | undefined;
+  #keepAliveTimer: ScheduledTask | undefined;
   /**
    * Whether an item has been requested from the source, and its event has not been produced yet.
    */
@@ -75,17 +75,17 @@ class EventStream<T> implements Events {
    * example while a keep-alive comment was being written.
    */
   #readyEvent: EncodedEvent | undefined;
-  #isOver = false;
+  #hasEnded = false;
 
   constructor(items: AsyncIterator<T>, first: Promise<IteratorResult<T>>, settings: EventSettings<T>) {
     this.#items = items;
-    this.#first = first;
+    this.#firstItem = first;
     this.#settings = settings;
-    if (settings.startsQuiet) this.#readyEvent = KEEP_ALIVE;
+    if (settings.startsQuiet) this.#readyEvent = KEEP_ALIVE_COMMENT;
   }
 
   next(): Promise<IteratorResult<EncodedEvent, void>> {
-    return this.#isOver && this.#readyEvent === undefined ? this.return() : new Promise(this.#wait);
+    return this.#hasEnded && this.#readyEvent === undefined ? this.return() : new Promise(this.#waitForEvent);
   }
 
   /**
@@ -95,8 +95,8 @@ class EventStream<T> implements Events {
   async return(): Promise<IteratorResult<EncodedEvent, void>> {
     this.#stop();
     this.#readyEvent = undefined;
-    this.#resolve?.(DONE);
-    this.#resolve = undefined;
+    this.#resolveNext?.(DONE);
+    this.#resolveNext = undefined;
     await this.#items.return?.();
     return DONE;
   }
@@ -105,36 +105,36 @@ class EventStream<T> implements Events {
     return this;
   }
 
-  readonly #wait = (resolve: (result: IteratorResult<EncodedEvent, void>) => void): void => {
+  readonly #waitForEvent = (resolve: (result: IteratorResult<EncodedEvent, void>) => void): void => {
     const { clock, counter } = this.#settings;
-    this.#resolve = resolve;
+    this.#resolveNext = resolve;
     if (this.#readyEvent !== undefined) return this.#deliver(this.#readyEvent);
     this.#waitingSince = clock.now();
-    this.#keepAlive ??= clock.schedule(KEEP_ALIVE_MS, this.#onKeepAlive);
+    this.#keepAliveTimer ??= clock.schedule(KEEP_ALIVE_MS, this.#onKeepAlive);
     if (this.#isReading) return;
     this.#isReading = true;
-    if (this.#first !== undefined || counter.take()) this.#read();
-    else void counter.wait().then(this.#read);
+    if (this.#firstItem !== undefined || counter.take()) this.#readItem();
+    else void counter.wait().then(this.#readItem);
   };
 
-  readonly #read = (): void => {
-    (this.#first ?? this.#items.next()).then(this.#onItem, this.#onFailure);
-    this.#first = undefined;
+  readonly #readItem = (): void => {
+    (this.#firstItem ?? this.#items.next()).then(this.#onItem, this.#onFailure);
+    this.#firstItem = undefined;
   };
 
   readonly #onItem = (item: IteratorResult<T>): void => {
-    if (this.#isOver) return;
-    if (item.done) return this.#end(`event: end\nid: ${END_ID}\ndata: {}\n\n`);
+    if (this.#hasEnded) return;
+    if (item.done) return this.#endWithEvent(`event: end\nid: ${END_ID}\ndata: {}\n\n`);
     try {
-      const text = `${this.#settings.toEvent(item.value)}\n\n`;
-      this.#deliver(text.length < LONG_EVENT ? text : Buffer.from(text));
+      const eventText = `${this.#settings.toEvent(item.value)}\n\n`;
+      this.#deliver(eventText.length < LONG_EVENT_LENGTH ? eventText : Buffer.from(eventText));
     } catch (thrown) {
       void this.#onFailure(thrown);
     }
   };
 
   readonly #onFailure = async (thrown: unknown): Promise<void> => {
-    if (!this.#isOver) this.#end(errorEvent(await this.#settings.toError(thrown)));
+    if (!this.#hasEnded) this.#endWithEvent(errorEvent(await this.#settings.toError(thrown)));
   };
 
   /**
@@ -143,29 +143,29 @@ class EventStream<T> implements Events {
    */
   readonly #onKeepAlive = (): void => {
     const { clock } = this.#settings;
-    const resolve = this.#resolve;
+    const resolve = this.#resolveNext;
     const remainingMs = this.#waitingSince + KEEP_ALIVE_MS - clock.now();
-    this.#keepAlive =
+    this.#keepAliveTimer =
       resolve !== undefined && remainingMs > 0 ? clock.schedule(remainingMs, this.#onKeepAlive) : undefined;
-    if (this.#keepAlive !== undefined) return;
-    this.#resolve = undefined;
-    resolve?.({ value: KEEP_ALIVE, done: false });
+    if (this.#keepAliveTimer !== undefined) return;
+    this.#resolveNext = undefined;
+    resolve?.({ value: KEEP_ALIVE_COMMENT, done: false });
   };
 
-  #end(last: string): void {
-    if (this.#isOver) return;
+  #endWithEvent(last: string): void {
+    if (this.#hasEnded) return;
     this.#stop();
     this.#deliver(last);
   }
 
   #stop(): void {
-    this.#isOver = true;
-    this.#keepAlive?.cancel();
+    this.#hasEnded = true;
+    this.#keepAliveTimer?.cancel();
   }
 
   #deliver(event: EncodedEvent): void {
-    const resolve = this.#resolve;
-    this.#resolve = undefined;
+    const resolve = this.#resolveNext;
+    this.#resolveNext = undefined;
     this.#isReading = false;
     this.#readyEvent = resolve === undefined ? event : undefined;
     resolve?.({ value: event, done: false });
@@ -175,8 +175,8 @@ class EventStream<T> implements Events {
 /** Returns the last event of a stream that has failed. */
 export function errorEvent({ body, mayPass }: PublicError): string {
   // The retry time is rounded up, because browsers ignore a value that is not an integer.
-  const next = mayPass ? `retry: ${Math.ceil(body.retryAfterMs ?? RETRY_MS)}` : `id: ${END_ID}`;
-  return `event: error\n${next}\ndata: ${JSON.stringify(body)}\n\n`;
+  const reconnectField = mayPass ? `retry: ${Math.ceil(body.retryAfterMs ?? RECONNECT_DELAY_MS)}` : `id: ${END_ID}`;
+  return `event: error\n${reconnectField}\ndata: ${JSON.stringify(body)}\n\n`;
 }
 
 /**
@@ -191,16 +191,16 @@ export const END_ID = 'end';
  */
 export const KEEP_ALIVE_MS = 15_000;
 
-const KEEP_ALIVE = ': still here\n\n';
+const KEEP_ALIVE_COMMENT = ': still here\n\n';
 
 /**
  * Events of at least this many characters are encoded as bytes. A buffer for a shorter text would
  * be a slice of the shared buffer pool of Node.js.
  */
-const LONG_EVENT = 8_192;
+const LONG_EVENT_LENGTH = 8_192;
 
 /**
  * The reconnection delay after a temporary error that specifies none. Browsers use the same
  * default.
  */
-const RETRY_MS = 3_000;
+const RECONNECT_DELAY_MS = 3_000;

@@ -48,14 +48,14 @@ export function toPublicError(error: RpcError, details?: unknown): PublicError &
   // because clients retry after a 429, and this request can never succeed.
   const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
   const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];
-  const hidden = HIDDEN_TEXTS[status];
+  const genericMessage = GENERIC_MESSAGES[status];
   return {
     status,
     mayPass: status === 503 || (status === 429 && error.retryable),
-    isHidden: hidden !== undefined,
+    isHidden: genericMessage !== undefined,
     body: {
       code,
-      message: hidden ?? error.message,
+      message: genericMessage ?? error.message,
       ...(details === undefined ? {} : { details }),
       ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
     },
@@ -84,7 +84,7 @@ export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   UNAUTHENTICATED: 401,
 };
 
-const HIDDEN_TEXTS: Readonly<Record<number, string>> = {
+const GENERIC_MESSAGES: Readonly<Record<number, string>> = {
   500: "The call failed; the gateway's log says why",
   501: 'The method is not available',
   503: 'The service is not available at the moment',

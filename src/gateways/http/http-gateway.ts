@@ -88,7 +88,7 @@ export interface HttpGatewayOptions {
  * await gateway.listen('127.0.0.1:8080');
  */
 export class HttpGateway implements AsyncDisposable {
-  readonly #parts: Omit<RouteParts<never, never>, 'method' | 'settings'>;
+  readonly #sharedRouteParts: Omit<RouteParts<never, never>, 'method' | 'settings'>;
   readonly #routes = new Map<string, Endpoint>();
   readonly #unreadResponses: BufferedResponses<ServerResponse>;
   /**
@@ -97,9 +97,9 @@ export class HttpGateway implements AsyncDisposable {
    */
   readonly #droppedStreams = new FinalizationRegistry<AbortController>((ended) => this.#endFetch(ended));
   readonly #drain: Drain;
-  readonly #local: LocalClient | undefined;
+  readonly #localClient: LocalClient | undefined;
   readonly #endServing: (() => void) | undefined;
-  #closing: Promise<void> | undefined;
+  #closePromise: Promise<void> | undefined;
   #hasSeenHttp2 = false;
   #hasUploads = false;
 
@@ -112,7 +112,7 @@ export class HttpGateway implements AsyncDisposable {
     target: ClusterNode | Pool | Channel | ServiceRegistration,
     options: AllowUndefined<HttpGatewayOptions> = {},
   ) {
-    expectNames('', options, OPTIONS);
+    expectNames('', options, KNOWN_OPTIONS);
     const {
       forwardHeaders = [],
       maxBodyBytes = DEFAULT_MAX_BODY_BYTES,
@@ -124,13 +124,13 @@ export class HttpGateway implements AsyncDisposable {
     const runtime = resolveRuntime(options);
     const maxMessageBytes = Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES);
     const handler = resolveTarget(target);
-    this.#local =
+    this.#localClient =
       'unary' in handler ? undefined : createLocalClient(handler, runtime, { maxMessageBytes, maxBufferedBytes });
     this.#drain = new Drain(runtime);
     this.#endServing = runtime.shutdown?.noteServing('gateway');
-    this.#parts = {
-      channel: this.#local?.client ?? (handler as Channel),
-      isRemote: this.#local === undefined,
+    this.#sharedRouteParts = {
+      channel: this.#localClient?.client ?? (handler as Channel),
+      isRemote: this.#localClient === undefined,
       memory: new RequestMemory(maxBufferedBytes, runtime.clock),
       eventCounter: new YieldCounter(runtime.clock),
       forwardHeaders: forwardHeaders.map((name) => name.toLowerCase()),
@@ -138,7 +138,7 @@ export class HttpGateway implements AsyncDisposable {
       runtime,
       log: new ThrottledLog(runtime),
     };
-    this.#unreadResponses = unreadResponses(maxBufferedBytes, runtime.clock, this.#parts.log);
+    this.#unreadResponses = unreadResponses(maxBufferedBytes, runtime.clock, this.#sharedRouteParts.log);
   }
 
   /**
@@ -174,11 +174,11 @@ export class HttpGateway implements AsyncDisposable {
       );
     const settings = typeof chooseOptions === 'function' ? { options: chooseOptions } : (chooseOptions ?? {});
     const route = new Route({
-      ...this.#parts,
+      ...this.#sharedRouteParts,
       method,
       settings: settings as RouteOptions<TRequest, TResponse, unknown>,
     });
-    this.#add(path, route);
+    this.#addRoute(path, route);
     if (route.maxFileBytes !== undefined) {
       this.#hasUploads = true;
       this.#drain.removeRequestTimeout();
@@ -199,7 +199,7 @@ export class HttpGateway implements AsyncDisposable {
     expectDocument(document);
     // The response is cached, because building the document takes milliseconds and any client can
     // request it. Routes are never removed, so their number shows whether the cache is current.
-    let cached: { readonly routes: number; readonly response: HttpResponse } | undefined;
+    let cachedDocument: { readonly routes: number; readonly response: HttpResponse } | undefined;
     const respond = async ({ method }: HttpRequest): Promise<HttpResponse> => {
       if (method !== 'GET' && method !== 'HEAD')
         return jsonResponse(
@@ -207,15 +207,18 @@ export class HttpGateway implements AsyncDisposable {
           { code: 'UNIMPLEMENTED', message: `Expected GET, got ${method}` },
           { allow: 'GET, HEAD' },
         );
-      const routes = this.#routes.size;
-      if (cached?.routes !== routes)
-        cached = { routes, response: jsonResponse(200, selectFromDocument(document, this.#routes)) };
-      return cached.response;
+      const routeCount = this.#routes.size;
+      if (cachedDocument?.routes !== routeCount)
+        cachedDocument = {
+          routes: routeCount,
+          response: jsonResponse(200, selectFromDocument(document, this.#routes)),
+        };
+      return cachedDocument.response;
     };
-    return this.#add(path, { method: undefined, respond });
+    return this.#addRoute(path, { method: undefined, respond });
   }
 
-  #add(path: string, route: Endpoint): this {
+  #addRoute(path: string, route: Endpoint): this {
     if (!path.startsWith('/')) throw invalidArgument('path', 'a path that begins with /', path);
     if (this.#routes.has(decodePath(path)))
       throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
@@ -231,10 +234,12 @@ export class HttpGateway implements AsyncDisposable {
    * use, `CANCELLED` after {@link close}
    */
   listen(address: string): Promise<string> {
-    const serve = oneAtATime((request, response) => this.#serve(request, response, createContinueSender(response)));
+    const requestListener = oneAtATime((request, response) =>
+      this.#serve(request, response, createContinueSender(response)),
+    );
     return this.#drain.listen(address, (request, response) => {
       if (this.#hasUploads) this.#limitRequestTime(request, response);
-      serve(request, response);
+      requestListener(request, response);
     });
   }
 
@@ -246,21 +251,21 @@ export class HttpGateway implements AsyncDisposable {
   #limitRequestTime(request: IncomingMessage, response: ServerResponse): void {
     const { socket, headers, url = '' } = request;
     if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return;
-    const start = (): void => {
+    const startTimer = (): void => {
       if (request.complete || socket.destroyed) return;
-      const timer = this.#parts.runtime.clock.schedule(
+      const timer = this.#sharedRouteParts.runtime.clock.schedule(
         REQUEST_TIMEOUT_MS,
         () => void (request.complete || socket.destroy()),
       );
-      const stop = (): void => {
+      const stopTimer = (): void => {
         timer.cancel();
-        socket.off('close', stop);
+        socket.off('close', stopTimer);
       };
-      request.once('end', stop);
-      socket.once('close', stop);
+      request.once('end', stopTimer);
+      socket.once('close', stopTimer);
     };
-    if (this.#routes.get(decodePath(splitTarget(url).path))?.maxFileBytes === undefined) start();
-    else response.once('close', start);
+    if (this.#routes.get(decodePath(splitPathAndQuery(url).path))?.maxFileBytes === undefined) startTimer();
+    else response.once('close', startTimer);
   }
 
   /**
@@ -272,11 +277,11 @@ export class HttpGateway implements AsyncDisposable {
    */
   close(options: AllowUndefined<CloseOptions> = {}): Promise<void> {
     expectCloseOptions('', options);
-    this.#closing ??= Promise.all([
+    this.#closePromise ??= Promise.all([
       this.#drain.close(options.graceMs),
-      this.#local?.close(options as CloseOptions),
+      this.#localClient?.close(options as CloseOptions),
     ]).then(() => this.#endServing?.());
-    return this.#closing;
+    return this.#closePromise;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -308,26 +313,26 @@ export class HttpGateway implements AsyncDisposable {
       return { kind: 'chunks', chunks: request.body ?? undefined };
     };
     const { method } = request;
-    const ended = this.#drain.begin();
-    this.#endOnDisconnect(request.signal, ended);
+    const requestAbort = this.#drain.begin();
+    this.#endOnDisconnect(request.signal, requestAbort);
     const result = await this.#respond({
       path,
       host,
       query: search.slice(1),
       method,
       headers,
-      signal: ended.signal,
+      signal: requestAbort.signal,
       body: readBody,
     });
     const { status, body } = result;
-    const init = { status, headers: result.headers };
+    const responseInit = { status, headers: result.headers };
     if (typeof body !== 'object') {
-      this.#drain.end(ended);
-      return new Response(method === 'HEAD' ? undefined : body, init);
+      this.#drain.end(requestAbort);
+      return new Response(method === 'HEAD' ? undefined : body, responseInit);
     }
-    const events = toWebStream(body, () => this.#endFetch(ended));
-    this.#droppedStreams.register(events, ended);
-    return new Response(events, init);
+    const webStream = toWebStream(body, () => this.#endFetch(requestAbort));
+    this.#droppedStreams.register(webStream, requestAbort);
+    return new Response(webStream, responseInit);
   };
 
   /**
@@ -346,23 +351,24 @@ export class HttpGateway implements AsyncDisposable {
 
   #warnOfFragileHttp2(): void {
     const { node } = process.versions;
-    if (!this.#hasSeenHttp2 && hasFragileHttp2(node)) this.#parts.runtime.logger.warn(FRAGILE_HTTP2, { node });
+    if (!this.#hasSeenHttp2 && hasFragileHttp2(node))
+      this.#sharedRouteParts.runtime.logger.warn(FRAGILE_HTTP2_MESSAGE, { node });
     this.#hasSeenHttp2 = true;
   }
 
   #serve(request: IncomingMessage, response: ServerResponse, sendContinue?: () => void): void {
-    const ended = this.#drain.begin(response);
+    const requestAbort = this.#drain.begin(response);
     // Whether the whole response was sent is tracked here, because the response object cannot tell.
     // Over HTTP/2 it also counts as finished after a reset, and a framework may have ended it.
-    let isSent = false;
+    let isResponseSent = false;
     response.once('close', () => {
       this.#unreadResponses.hold(response, 0);
-      if (!isSent) ended.abort();
+      if (!isResponseSent) requestAbort.abort();
     });
     const { url = '', method = '' } = request;
-    const { path, query } = splitTarget(url);
+    const { path, query } = splitPathAndQuery(url);
     const headers = request.headers as HttpRequest['headers'];
-    const body = (): RequestBody => bodyOf(request);
+    const getBody = (): RequestBody => bodyOf(request);
     // A body that is not needed is discarded right away, because over HTTP/2 each unread byte of a
     // body can keep 64 KB of input in memory.
     if (method !== 'POST' && method !== 'PUT') request.resume();
@@ -372,19 +378,19 @@ export class HttpGateway implements AsyncDisposable {
       query,
       method,
       headers,
-      signal: ended.signal,
-      body,
+      signal: requestAbort.signal,
+      body: getBody,
       sendContinue,
     })
       .then(async (result) => {
         request.resume();
         await sendResponse(response, result, {
-          disconnected: ended.signal,
+          disconnected: requestAbort.signal,
           unread: this.#unreadResponses,
-          clock: this.#parts.runtime.clock,
+          clock: this.#sharedRouteParts.runtime.clock,
         });
-        isSent = true;
-        this.#parts.memory.release(ended.signal);
+        isResponseSent = true;
+        this.#sharedRouteParts.memory.release(requestAbort.signal);
       })
       // The client has disconnected, or a download has broken off.
       .catch((error) => cutOff(response, error));
@@ -398,8 +404,8 @@ export class HttpGateway implements AsyncDisposable {
     // closes. A client can delay the close indefinitely, or can disconnect while `chooseOptions`
     // still holds the request.
     const { signal } = request;
-    if (typeof result.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
-    else onAbort(signal, () => this.#parts.memory.release(signal));
+    if (typeof result.body !== 'object' || signal.aborted) this.#sharedRouteParts.memory.release(signal);
+    else onAbort(signal, () => this.#sharedRouteParts.memory.release(signal));
     return result;
   }
 }
@@ -431,7 +437,7 @@ interface Endpoint extends DescribedRoute {
  * Splits a request target into path and query. The scheme and host are removed, because a proxy may
  * send an absolute URL as the target.
  */
-function splitTarget(url: string): { readonly path: string; readonly query: string } {
+function splitPathAndQuery(url: string): { readonly path: string; readonly query: string } {
   const [path = '', query = ''] = url.replace(/^https?:\/\/[^/?]*/iu, '').split(/\?(.*)/su);
   return { path, query };
 }
@@ -451,7 +457,7 @@ export function hasFragileHttp2(version: string): boolean {
   return major === 24 ? minor < 24 : major < 26 || (major === 26 && minor < 15);
 }
 
-const FRAGILE_HTTP2 =
+const FRAGILE_HTTP2_MESSAGE =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or put a proxy in front that speaks HTTP/1.1 to this port';
 
 /**
@@ -510,7 +516,7 @@ function toWebStream(chunks: Events, onEnd: () => void): ReadableStream<Uint8Arr
   );
 }
 
-const OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = {
+const KNOWN_OPTIONS: Readonly<Record<keyof HttpGatewayOptions, true>> = {
   forwardHeaders: true,
   maxBodyBytes: true,
   maxBufferedBytes: true,

@@ -17,8 +17,8 @@ import { toEncodeError } from '../../rpc/wire/values/mismatch.ts';
  */
 export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
-  readonly #typed: MethodDescriptor<TRequest, TResponse>;
-  readonly #json: MethodDescriptor<unknown, unknown>;
+  readonly #typedMethod: MethodDescriptor<TRequest, TResponse>;
+  readonly #jsonMethod: MethodDescriptor<unknown, unknown>;
   #writer = new ByteWriter();
   /**
    * For a method of `defineService`, converts a JSON request to the types that the method's schema
@@ -32,8 +32,8 @@ export class JsonMethod<TRequest, TResponse> {
     if (schema === undefined)
       throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
     this.layout = schema;
-    this.#typed = method;
-    this.#json = toDynamicMethod({ method, layout: schema });
+    this.#typedMethod = method;
+    this.#jsonMethod = toDynamicMethod({ method, layout: schema });
     this.#readSchemaJson = isDefineServiceType(schema.request) ? schemaJsonReader(schema) : undefined;
   }
 
@@ -45,12 +45,12 @@ export class JsonMethod<TRequest, TResponse> {
     const schemaValue = this.#toSchemaValue(json);
     const reader =
       schemaValue === undefined
-        ? bytesOf(this.#json.request, json)
-        : bytesOf(this.#typed.request, schemaValue as TRequest);
-    const received = decodeRequest(this.#typed, reader);
+        ? encodeToReader(this.#jsonMethod.request, json)
+        : encodeToReader(this.#typedMethod.request, schemaValue as TRequest);
+    const decodedRequest = decodeRequest(this.#typedMethod, reader);
     return {
-      request: (this.#readSchemaJson ? schemaValue : received) as TRequest,
-      received,
+      request: (this.#readSchemaJson ? schemaValue : decodedRequest) as TRequest,
+      received: decodedRequest,
       memoryBytes: reader.memoryTaken,
     };
   }
@@ -59,7 +59,7 @@ export class JsonMethod<TRequest, TResponse> {
     try {
       return this.#readSchemaJson?.(json);
     } catch (error) {
-      throw toEncodeError(this.#typed.name, 'request', error);
+      throw toEncodeError(this.#typedMethod.name, 'request', error);
     }
   }
 
@@ -69,7 +69,7 @@ export class JsonMethod<TRequest, TResponse> {
    * @throws RpcError `INVALID_ARGUMENT`
    */
   toReceived(request: TRequest): unknown {
-    return decodeRequest(this.#typed, bytesOf(this.#typed.request, request));
+    return decodeRequest(this.#typedMethod, encodeToReader(this.#typedMethod.request, request));
   }
 
   fromResponse(response: TResponse): unknown {
@@ -78,8 +78,8 @@ export class JsonMethod<TRequest, TResponse> {
     // references into it.
     const writer = this.#writer;
     try {
-      this.#typed.response.encode(response, writer);
-      return this.#json.response.decode(new ByteReader(writer.buffer, 0, writer.position));
+      this.#typedMethod.response.encode(response, writer);
+      return this.#jsonMethod.response.decode(new ByteReader(writer.buffer, 0, writer.position));
     } finally {
       writer.reset();
       if (writer.buffer.length > MAX_KEPT_BYTES) this.#writer = new ByteWriter();
@@ -91,7 +91,7 @@ export class JsonMethod<TRequest, TResponse> {
    */
   toBytes(response: TResponse): Buffer {
     const writer = new ByteWriter(256);
-    if (!isDefineServiceType(this.layout.response)) this.#typed.response.encode(response, writer);
+    if (!isDefineServiceType(this.layout.response)) this.#typedMethod.response.encode(response, writer);
     else if (response !== undefined) writeAny(writer, response);
     return writer.view();
   }
@@ -101,7 +101,7 @@ export class JsonMethod<TRequest, TResponse> {
    * @throws RpcError, MalformedBytesError
    */
   async fromBytes(bytes: Buffer): Promise<TResponse> {
-    return this.#typed.response.decode(new ByteReader(copyIfSmallView(bytes)));
+    return this.#typedMethod.response.decode(new ByteReader(copyIfSmallView(bytes)));
   }
 
   /**
@@ -109,17 +109,19 @@ export class JsonMethod<TRequest, TResponse> {
    * Otherwise returns undefined.
    */
   async fromDetails(error: RpcError): Promise<unknown> {
-    const { error: codec } = this.#typed;
+    const { error: codec } = this.#typedMethod;
     const { details, notTaken } = error;
     // If the call never reached a handler, the details come from the RPC server and not from the
     // service.
     if (codec === undefined || details === undefined || notTaken) return undefined;
     try {
-      if (codec.prepare === undefined) return this.#json.error?.decode(bytesOf(codec, details));
-      const prepared = await codec.prepare(details);
+      if (codec.prepare === undefined) return this.#jsonMethod.error?.decode(encodeToReader(codec, details));
+      const preparedDetails = await codec.prepare(details);
       // An error that was thrown in this process has not been through a server's encoding. It is
       // encoded and decoded here, so that the fields which the schema does not declare are removed.
-      return wasReceived(error, codec) ? toJson(details) : this.#json.error?.decode(bytesOf(codec, prepared));
+      return wasReceived(error, codec)
+        ? toJson(details)
+        : this.#jsonMethod.error?.decode(encodeToReader(codec, preparedDetails));
     } catch {
       // The details do not match this service's error type, so they must come from another service.
       return undefined;
@@ -149,7 +151,7 @@ function isDefineServiceType(type: string | undefined): boolean {
   return type?.startsWith('any(') === true;
 }
 
-function bytesOf<T>(codec: Codec<T>, value: T): ByteReader {
+function encodeToReader<T>(codec: Codec<T>, value: T): ByteReader {
   const writer = new ByteWriter(256);
   codec.encode(value, writer);
   return new ByteReader(writer.view());

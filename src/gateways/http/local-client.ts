@@ -33,10 +33,10 @@ export function createLocalClient(service: ServiceRegistration, runtime: Runtime
     transport: network.transport(),
     maxMessageBytes,
   });
-  const listening = server.register(service).listen(ADDRESS);
-  const client = new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
+  const serverListening = server.register(service).listen(IN_MEMORY_ADDRESS);
+  const client = new Client(IN_MEMORY_ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
   const close = async (options: CloseOptions): Promise<void> => {
-    await listening;
+    await serverListening;
     await server.close(options);
     // Calls that the server has not accepted must be aborted, or they would wait for the server to
     // come back.
@@ -45,4 +45,4 @@ export function createLocalClient(service: ServiceRegistration, runtime: Runtime
   return { client, close };
 }
 
-const ADDRESS = '127.0.0.1:1';
+const IN_MEMORY_ADDRESS = '127.0.0.1:1';

@@ -32,7 +32,7 @@ export class MultipartForm {
   #file: UploadedFile | undefined;
   #error: RpcError | undefined;
   /** Resolves when the parser has consumed the current chunk, or has finished or failed. */
-  #parsed = new Deferred<void>();
+  #chunkParsed = new Deferred<void>();
   #isFinished = false;
   #isBodyOver = false;
   /** The number of bytes read so far that do not belong to the file. */
@@ -48,7 +48,7 @@ export class MultipartForm {
       });
       return new MultipartForm(parser, body, limits);
     } catch {
-      throw invalid(
+      throw invalidFormError(
         `Expected a Content-Type with a boundary, got ${contentType}: with FormData, let fetch set that header`,
       );
     }
@@ -62,7 +62,7 @@ export class MultipartForm {
     parser.on('error', onError);
     parser.on('finish', () => {
       this.#isFinished = true;
-      this.#parsed.resolve();
+      this.#chunkParsed.resolve();
     });
     parser.on('field', (name = '', value) => {
       if (this.#file !== undefined)
@@ -73,7 +73,7 @@ export class MultipartForm {
     parser.on('file', (...[, stream, name, , contentType]) => {
       if (this.#file !== undefined) this.#refuse('The form has more than one file: send one in each request');
       // Browsers send an empty file name for a file input in which no file was chosen.
-      if (name === '') this.#refuse(NO_FILE);
+      if (name === '') this.#refuse(NO_FILE_MESSAGE);
       this.#file ??= { name, contentType };
       stream.on('error', onError).on('data', (chunk: Buffer) => {
         this.#nonFileBytes -= chunk.length;
@@ -94,7 +94,7 @@ export class MultipartForm {
    */
   async readFields(request: AbortSignal): Promise<UploadedFile> {
     while (this.#file === undefined) {
-      if (this.#isBodyOver) throw invalid(NO_FILE);
+      if (this.#isBodyOver) throw invalidFormError(NO_FILE_MESSAGE);
       await this.#limits.memory.addPending(request, await this.#parseChunk());
     }
     return this.#file;
@@ -117,11 +117,11 @@ export class MultipartForm {
     this.#isBodyOver = chunk === undefined;
     this.#nonFileBytes += chunk?.length ?? 0;
     if (!this.#isFinished && this.#error === undefined) {
-      const parsed = new Deferred<void>();
-      this.#parsed = parsed;
+      const chunkParsed = new Deferred<void>();
+      this.#chunkParsed = chunkParsed;
       if (chunk === undefined) this.#parser.end();
-      else this.#parser.write(chunk, () => parsed.resolve());
-      const outcome = await waitFor(parsed.promise, {
+      else this.#parser.write(chunk, () => chunkParsed.resolve());
+      const outcome = await waitFor(chunkParsed.promise, {
         clock: runtime.clock,
         ms: STALL_TIMEOUT_MS,
         signal: this.#body.signal,
@@ -140,16 +140,16 @@ export class MultipartForm {
   }
 
   #refuse(message: string): void {
-    this.#error ??= invalid(message);
-    this.#parsed.resolve();
+    this.#error ??= invalidFormError(message);
+    this.#chunkParsed.resolve();
   }
 }
 
-function invalid(message: string): RpcError {
+function invalidFormError(message: string): RpcError {
   return new RpcError('INVALID_ARGUMENT', message);
 }
 
 /** The maximum length of a multipart boundary. The parser refuses a longer boundary. */
 const MAX_BOUNDARY_BYTES = 256;
 
-const NO_FILE = 'The form has no file: choose one, and send it after the other fields';
+const NO_FILE_MESSAGE = 'The form has no file: choose one, and send it after the other fields';

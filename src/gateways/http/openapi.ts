@@ -1,7 +1,7 @@
 import { invalidArgument } from '../../base/errors/expect.ts';
 
 /** The parts of an OpenAPI document that are read here. */
-interface Document {
+interface OpenApiDocument {
   readonly paths: Readonly<Record<string, PathItem>>;
   readonly components: { readonly schemas: Readonly<Record<string, unknown>> };
 }
@@ -33,28 +33,28 @@ export function selectFromDocument(
   document: object,
   routes: Iterable<readonly [path: string, route: DescribedRoute]>,
 ): object {
-  const { paths, components } = document as Document;
-  const byMethod = new Map(Object.values(paths).map((item) => [item.post?.operationId, item]));
-  const selected: Record<string, PathItem> = {};
-  const counts = new Map<string, number>();
+  const { paths, components } = document as OpenApiDocument;
+  const pathItemsByMethod = new Map(Object.values(paths).map((item) => [item.post?.operationId, item]));
+  const selectedPaths: Record<string, PathItem> = {};
+  const routesPerMethod = new Map<string, number>();
   for (const [path, route] of routes) {
     const { method } = route;
     if (method === undefined) continue;
-    const item = byMethod.get(method);
-    const count = (counts.get(method) ?? 0) + 1;
-    counts.set(method, count);
-    if (item !== undefined) selected[path] = forRoute(item, route, count);
+    const pathItem = pathItemsByMethod.get(method);
+    const routeNumber = (routesPerMethod.get(method) ?? 0) + 1;
+    routesPerMethod.set(method, routeNumber);
+    if (pathItem !== undefined) selectedPaths[path] = pathItemForRoute(pathItem, route, routeNumber);
   }
   const schemas: Record<string, unknown> = {};
-  const add = (part: unknown): void => {
+  const addUsedSchemas = (part: unknown): void => {
     for (const [, name = ''] of JSON.stringify(part).matchAll(/"#\/components\/schemas\/([^"]+)"/gu)) {
       if (Object.hasOwn(schemas, name)) continue;
       schemas[name] = components.schemas[name];
-      add(schemas[name]);
+      addUsedSchemas(schemas[name]);
     }
   };
-  add(selected);
-  return { ...document, paths: selected, components: { schemas } };
+  addUsedSchemas(selectedPaths);
+  return { ...document, paths: selectedPaths, components: { schemas } };
 }
 
 /**
@@ -62,13 +62,13 @@ export function selectFromDocument(
  * `count` is the route's number among the routes of this method. From the second route on, the
  * number is appended to the `operationId`, which must be unique.
  */
-function forRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute, count: number): PathItem {
+function pathItemForRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute, count: number): PathItem {
   const operations = (['get', 'post'] as const).flatMap((verb) => {
     const operation = item[verb];
     if (operation === undefined) return [];
     const responses = {
       ...operation.responses,
-      ...(downloadType && { 200: downloadOf(downloadType) }),
+      ...(downloadType && { 200: downloadResponseOf(downloadType) }),
       ...(maxFileBytes && {
         413: { ...operation.responses?.default, description: `The file has more than ${maxFileBytes} bytes` },
       }),
@@ -80,7 +80,7 @@ function forRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute
   return { ...item, ...Object.fromEntries(operations) };
 }
 
-function downloadOf(mediaType: string): object {
+function downloadResponseOf(mediaType: string): object {
   return {
     description: 'The file. After an error, the connection is cut before the end of the body.',
     headers: {

@@ -19,8 +19,8 @@ export class ReadAhead implements Events {
   readonly #clock: Clock;
   /** The results that have been read ahead. Only the last promise can be pending. */
   readonly #queue: Promise<Result>[] = [];
-  readonly #full = new Deferred<void>();
-  #bytes = 0;
+  readonly #queueFull = new Deferred<void>();
+  #queuedBytes = 0;
   #state: 'idle' | 'reading' | 'ended' = 'idle';
   #deadlockTimer: ScheduledTask | undefined;
 
@@ -28,7 +28,7 @@ export class ReadAhead implements Events {
     this.#source = source;
     this.#upload = upload;
     this.#clock = clock;
-    this.#fill();
+    this.#fillQueue();
   }
 
   /**
@@ -42,7 +42,7 @@ export class ReadAhead implements Events {
    */
   async waitForStart(): Promise<number | undefined> {
     const { over, signal } = this.#upload;
-    await waitFor(Promise.race([over, this.#full.promise]), { clock: this.#clock, signal });
+    await waitFor(Promise.race([over, this.#queueFull.promise]), { clock: this.#clock, signal });
     if (signal.aborted) {
       await this.return();
       throw signal.reason;
@@ -53,8 +53,8 @@ export class ReadAhead implements Events {
 
   async next(): Promise<Result> {
     const result = await (this.#queue.shift() ?? this.#read());
-    this.#bytes -= sizeOf(result);
-    this.#fill();
+    this.#queuedBytes -= resultBytes(result);
+    this.#fillQueue();
     return result;
   }
 
@@ -68,31 +68,31 @@ export class ReadAhead implements Events {
     return this;
   }
 
-  #fill(): void {
+  #fillQueue(): void {
     this.#deadlockTimer?.cancel();
     if (this.#state !== 'idle' || this.#upload.isOver || this.#upload.signal.aborted) return;
-    if (this.#bytes < READ_AHEAD_BYTES) return void this.#queue.push(this.#read());
-    this.#full.resolve();
+    if (this.#queuedBytes < READ_AHEAD_BYTES) return void this.#queue.push(this.#read());
+    this.#queueFull.resolve();
     this.#deadlockTimer = this.#clock.schedule(STALL_TIMEOUT_MS, () => this.#onDeadlock());
   }
 
   #read(): Promise<Result> {
     if (this.#state === 'idle') this.#state = 'reading';
-    const next = this.#source.next();
-    next.then(
+    const nextEvent = this.#source.next();
+    nextEvent.then(
       (result) => {
         if (result.done || this.#state === 'ended') return this.#end();
         this.#state = 'idle';
-        this.#bytes += sizeOf(result);
-        this.#fill();
+        this.#queuedBytes += resultBytes(result);
+        this.#fillQueue();
       },
       () => this.#end(),
     );
-    return next;
+    return nextEvent;
   }
 
   #onDeadlock(): void {
-    if (!this.#upload.isOver) this.#upload.fail(new RpcError('INTERNAL', DEADLOCK));
+    if (!this.#upload.isOver) this.#upload.fail(new RpcError('INTERNAL', DEADLOCK_MESSAGE));
   }
 
   #end(): void {
@@ -102,13 +102,13 @@ export class ReadAhead implements Events {
   }
 }
 
-function sizeOf({ value }: Result): number {
-  return (value?.length ?? 0) + ENTRY_BYTES;
+function resultBytes({ value }: Result): number {
+  return (value?.length ?? 0) + ENTRY_OVERHEAD_BYTES;
 }
 
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 
 /** The estimated memory of one queue entry (a promise and its result), without the data. */
-const ENTRY_BYTES = 100;
+const ENTRY_OVERHEAD_BYTES = 100;
 
-const DEADLOCK = `The client read no response for ${STALL_TIMEOUT_MS} ms during its upload, as browsers do: let the handler read the whole file before it sends more than ${READ_AHEAD_BYTES} bytes`;
+const DEADLOCK_MESSAGE = `The client read no response for ${STALL_TIMEOUT_MS} ms during its upload, as browsers do: let the handler read the whole file before it sends more than ${READ_AHEAD_BYTES} bytes`;

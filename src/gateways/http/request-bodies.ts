@@ -56,10 +56,10 @@ export async function readBody(
   // during the wait.
   const mayWait =
     body instanceof IncomingMessage && body.readableFlowing === null && body.headers['content-length'] !== undefined;
-  const whole = mayWait ? await takeBufferedBody(body, maxBodyBytes) : undefined;
-  if (whole !== undefined) {
-    await memory.addPending(disconnected, whole.length);
-    return whole;
+  const wholeBody = mayWait ? await takeBufferedBody(body, maxBodyBytes) : undefined;
+  if (wholeBody !== undefined) {
+    await memory.addPending(disconnected, wholeBody.length);
+    return wholeBody;
   }
   const chunks = iterateBody(body);
   // The chunks are copied into one buffer, because even a chunk of one byte can keep a whole
@@ -67,25 +67,25 @@ export async function readBody(
   const writer = new ByteWriter(256);
   try {
     for (;;) {
-      const next = chunks.next();
-      const outcome = await waitFor(next, { clock: runtime.clock, ms: STALL_TIMEOUT_MS, signal: disconnected });
+      const nextChunk = chunks.next();
+      const outcome = await waitFor(nextChunk, { clock: runtime.clock, ms: STALL_TIMEOUT_MS, signal: disconnected });
       if (outcome !== 'done') throw outcome === 'aborted' ? disconnectedError() : stalledError();
-      const { done, value } = await next;
+      const { done, value } = await nextChunk;
       if (done) break;
-      const received = writer.position + value.length;
-      if (received > maxBodyBytes) throw tooLargeError(maxBodyBytes);
+      const receivedBytes = writer.position + value.length;
+      if (receivedBytes > maxBodyBytes) throw tooLargeError(maxBodyBytes);
       // Allocating the announced length at once saves copies. The client must send a quarter of the
       // body first, so that a header alone cannot make the gateway allocate memory.
-      if (4 * received >= length) writer.ensure(length - writer.position);
+      if (4 * receivedBytes >= length) writer.ensure(length - writer.position);
       writer.writeRaw(value);
       await memory.addPending(disconnected, value.length);
     }
   } catch (error) {
-    writer.moveTo(NO_BYTES, 0);
+    writer.moveTo(EMPTY_BUFFER, 0);
     memory.release(disconnected);
     // The rest of the body is discarded first, because a client that is still sending would not
     // read the error response.
-    await waitFor(discard(chunks), { clock: runtime.clock, ms: DISCARD_MS, signal: disconnected });
+    await waitFor(discardChunks(chunks), { clock: runtime.clock, ms: DISCARD_TIMEOUT_MS, signal: disconnected });
     throw error;
   }
   if (writer.position > YIELD_ABOVE_BYTES) await runtime.scheduler.yield();
@@ -108,9 +108,9 @@ async function takeBufferedBody(request: IncomingMessage, maxBodyBytes: number):
   const { readableLength: bytes, headers } = request;
   if (bytes === 0 || bytes > Math.min(maxBodyBytes, YIELD_ABOVE_BYTES)) return undefined;
   if (bytes !== Number(headers['content-length'])) return undefined;
-  const whole: Buffer | null = request.read(bytes);
-  if (whole !== null) request.resume();
-  return whole ?? undefined;
+  const wholeBody: Buffer | null = request.read(bytes);
+  if (wholeBody !== null) request.resume();
+  return wholeBody ?? undefined;
 }
 
 /**
@@ -120,20 +120,20 @@ async function takeBufferedBody(request: IncomingMessage, maxBodyBytes: number):
 export function parseBody(bytes: Buffer): ParsedJson {
   const { containers, separators, keys, keyBytes } = measureJson(bytes);
   if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
-  const valueBytes = containers * CONTAINER_BYTES + separators * SLOT_BYTES + keys * KEY_BYTES;
+  const valueBytes = containers * CONTAINER_BYTES + separators * VALUE_SLOT_BYTES + keys * OBJECT_KEY_BYTES;
   try {
     new ByteReader(bytes).take(valueBytes);
   } catch (error) {
     throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body is refused: ${RpcError.from(error).message}` });
   }
-  const text = decodeUtf8(bytes);
-  if (text === undefined)
+  const bodyText = decodeUtf8(bytes);
+  if (bodyText === undefined)
     throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
   try {
     // The text is counted at two bytes per byte, because a single character outside Latin-1 doubles
     // the memory of a string.
     return {
-      json: JSON.parse(text.startsWith('\uFEFF') ? text.slice(1) : text),
+      json: JSON.parse(bodyText.startsWith('\uFEFF') ? bodyText.slice(1) : bodyText),
       memoryBytes: 2 * bytes.length + valueBytes,
     };
   } catch (error) {
@@ -176,7 +176,7 @@ export function stalledError(): HttpError {
   });
 }
 
-async function discard(chunks: AsyncIterator<Uint8Array>): Promise<void> {
+async function discardChunks(chunks: AsyncIterator<Uint8Array>): Promise<void> {
   try {
     while (!(await chunks.next()).done);
   } catch {
@@ -194,11 +194,11 @@ export const MAX_FIELDS = 256;
  * field in it, and for a key.
  */
 const CONTAINER_BYTES = 64;
-const SLOT_BYTES = 8;
-const KEY_BYTES = 32;
+const VALUE_SLOT_BYTES = 8;
+const OBJECT_KEY_BYTES = 32;
 
 /** How long the error response waits for the rest of a refused body. */
-const DISCARD_MS = 5_000;
+const DISCARD_TIMEOUT_MS = 5_000;
 
 /**
  * After a body above this size, the reader yields to the scheduler before the body is parsed. Many
@@ -207,4 +207,4 @@ const DISCARD_MS = 5_000;
  */
 const YIELD_ABOVE_BYTES = 65_536;
 
-const NO_BYTES = Buffer.alloc(0);
+const EMPTY_BUFFER = Buffer.alloc(0);

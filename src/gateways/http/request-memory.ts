@@ -16,8 +16,8 @@ export class RequestMemory {
   readonly #limitBytes: number;
   readonly #clock: Clock;
   /** The bytes that each pending request has buffered, with the oldest request first. */
-  readonly #pending = new Map<AbortSignal, number>();
-  readonly #active = new Map<AbortSignal, number>();
+  readonly #pendingRequests = new Map<AbortSignal, number>();
+  readonly #activeRequests = new Map<AbortSignal, number>();
   #pendingBytes = 0;
   #activeBytes = 0;
   readonly #waitingToRead: Waiters = new Map();
@@ -33,11 +33,11 @@ export class RequestMemory {
    * @throws RpcError if the wait times out or the client disconnects
    */
   async addPending(request: AbortSignal, bytes: number): Promise<void> {
-    const bodyBytes = (this.#pending.get(request) ?? 0) + bytes;
-    this.#pending.set(request, bodyBytes);
+    const bodyBytes = (this.#pendingRequests.get(request) ?? 0) + bytes;
+    this.#pendingRequests.set(request, bodyBytes);
     this.#pendingBytes += bytes;
-    if (bodyBytes > UNPAUSED_BYTES && this.#isFull && this.#oldest !== request)
-      await this.#wait(this.#waitingToRead, request);
+    if (bodyBytes > UNPAUSED_BYTES && this.#isFull && this.#oldestRequest !== request)
+      await this.#waitForMemory(this.#waitingToRead, request);
   }
 
   /**
@@ -48,22 +48,22 @@ export class RequestMemory {
    */
   async activate<T extends { readonly memoryBytes: number }>(request: AbortSignal, decode: () => T): Promise<T> {
     try {
-      while (this.#activeBytes >= this.#limitBytes) await this.#wait(this.#waitingToDecode, request);
+      while (this.#activeBytes >= this.#limitBytes) await this.#waitForMemory(this.#waitingToDecode, request);
       if (request.aborted) throw disconnectedError();
-      const decoded = decode();
-      this.#active.set(request, decoded.memoryBytes);
-      this.#activeBytes += decoded.memoryBytes;
-      return decoded;
+      const decodedBody = decode();
+      this.#activeRequests.set(request, decodedBody.memoryBytes);
+      this.#activeBytes += decodedBody.memoryBytes;
+      return decodedBody;
     } finally {
-      this.#pendingBytes -= removeCount(this.#pending, request);
+      this.#pendingBytes -= removeByteCount(this.#pendingRequests, request);
       this.#resumeWaiters();
     }
   }
 
   /** Frees the memory of a request that was refused or whose call has ended. Idempotent. */
   release(request: AbortSignal): void {
-    this.#pendingBytes -= removeCount(this.#pending, request);
-    this.#activeBytes -= removeCount(this.#active, request);
+    this.#pendingBytes -= removeByteCount(this.#pendingRequests, request);
+    this.#activeBytes -= removeByteCount(this.#activeRequests, request);
     this.#resumeWaiters();
   }
 
@@ -71,8 +71,8 @@ export class RequestMemory {
     return this.#pendingBytes + this.#activeBytes >= this.#limitBytes;
   }
 
-  get #oldest(): AbortSignal | undefined {
-    return this.#pending.keys().next().value;
+  get #oldestRequest(): AbortSignal | undefined {
+    return this.#pendingRequests.keys().next().value;
   }
 
   /**
@@ -82,14 +82,14 @@ export class RequestMemory {
   #resumeWaiters(): void {
     if (this.#activeBytes < this.#limitBytes)
       resumeWaiter(this.#waitingToDecode, this.#waitingToDecode.keys().next().value);
-    if (this.#isFull) resumeWaiter(this.#waitingToRead, this.#oldest);
+    if (this.#isFull) resumeWaiter(this.#waitingToRead, this.#oldestRequest);
     else for (const request of this.#waitingToRead.keys()) resumeWaiter(this.#waitingToRead, request);
   }
 
-  async #wait(waiters: Waiters, request: AbortSignal): Promise<void> {
-    const resumed = new Deferred<void>();
-    waiters.set(request, resumed);
-    const outcome = await waitFor(resumed.promise, { clock: this.#clock, ms: STALL_TIMEOUT_MS, signal: request });
+  async #waitForMemory(waiters: Waiters, request: AbortSignal): Promise<void> {
+    const resumeSignal = new Deferred<void>();
+    waiters.set(request, resumeSignal);
+    const outcome = await waitFor(resumeSignal.promise, { clock: this.#clock, ms: STALL_TIMEOUT_MS, signal: request });
     waiters.delete(request);
     if (outcome === 'done') return;
     if (outcome === 'aborted') throw disconnectedError();
@@ -107,7 +107,7 @@ function resumeWaiter(waiters: Waiters, request: AbortSignal | undefined): void 
 }
 
 /** Removes a request and returns its bytes. */
-function removeCount(counts: Map<AbortSignal, number>, request: AbortSignal): number {
+function removeByteCount(counts: Map<AbortSignal, number>, request: AbortSignal): number {
   const bytes = counts.get(request) ?? 0;
   counts.delete(request);
   return bytes;

@@ -141,9 +141,9 @@ export interface RouteParts<TRequest, TResponse> extends BodyLimits {
 
 /** Serves one RPC method at one path, by translating each HTTP request into a call. */
 export class Route<TRequest, TResponse> {
-  readonly #parts: RouteParts<TRequest, TResponse>;
-  readonly #json: JsonMethod<TRequest, TResponse>;
-  readonly #upload: UploadMethod<TRequest, TResponse> | undefined;
+  readonly #routeParts: RouteParts<TRequest, TResponse>;
+  readonly #jsonMethod: JsonMethod<TRequest, TResponse>;
+  readonly #uploadMethod: UploadMethod<TRequest, TResponse> | undefined;
   readonly #limits: UploadLimits;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a method that HTTP cannot serve, or a wrong setting */
@@ -151,36 +151,38 @@ export class Route<TRequest, TResponse> {
     const { name, kind } = parts.method;
     expectNames('', parts.settings, { options: true, maxFileBytes: true, download: true });
     const { options, maxFileBytes, download } = parts.settings;
-    this.#parts = parts;
-    this.#json = new JsonMethod(parts.method);
-    this.#upload =
-      kind === 'clientStreaming' || kind === 'bidirectional' ? new UploadMethod(parts.method, this.#json) : undefined;
+    this.#routeParts = parts;
+    this.#jsonMethod = new JsonMethod(parts.method);
+    this.#uploadMethod =
+      kind === 'clientStreaming' || kind === 'bidirectional'
+        ? new UploadMethod(parts.method, this.#jsonMethod)
+        : undefined;
     this.#limits = { ...parts, maxFileBytes: maxFileBytes ?? DEFAULT_MAX_FILE_BYTES };
     expectInteger('maxFileBytes', this.#limits.maxFileBytes, 1);
     if (options !== undefined && typeof options !== 'function') throw invalidArgument('options', 'a function', options);
-    if (maxFileBytes !== undefined && this.#upload === undefined)
+    if (maxFileBytes !== undefined && this.#uploadMethod === undefined)
       throw new RpcError(
         'INVALID_ARGUMENT',
         `${name} takes no stream, so maxFileBytes has no effect: maxBodyBytes limits its requests`,
       );
-    if (download !== undefined && !returnsBytes(this.#json.layout))
+    if (download !== undefined && !returnsBytes(this.#jsonMethod.layout))
       throw new RpcError('INVALID_ARGUMENT', `${name} cannot be a download: let it return a stream of Uint8Array`);
     if (download !== undefined && typeof download !== 'function') downloadHeaders(download);
   }
 
   /** The maximum size of an uploaded file. Undefined unless the route accepts uploads. */
   get maxFileBytes(): number | undefined {
-    return this.#upload && this.#limits.maxFileBytes;
+    return this.#uploadMethod && this.#limits.maxFileBytes;
   }
 
   /** The media type of the response. Undefined unless the response is a download. */
   get downloadType(): string | undefined {
-    const { download } = this.#parts.settings;
+    const { download } = this.#routeParts.settings;
     return typeof download === 'function' ? '*/*' : download && downloadHeaders(download)['content-type'];
   }
 
   get method(): string {
-    return this.#parts.method.name;
+    return this.#routeParts.method.name;
   }
 
   /**
@@ -189,48 +191,49 @@ export class Route<TRequest, TResponse> {
    */
   async respond(http: HttpRequest): Promise<HttpResponse> {
     try {
-      const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
-      return isOver ? NO_CONTENT : await this.#call(http);
+      const hasStreamEnded =
+        this.#routeParts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
+      return hasStreamEnded ? NO_CONTENT_RESPONSE : await this.#callMethod(http);
     } catch (thrown) {
       const error = await this.#toPublicError(thrown, http);
       const { status, body } = error;
       // An `EventSource` stops reconnecting after any status other than 200. So a temporary error
       // is sent as an error event in a 200 response.
       if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
-        return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
-      const retryAfter =
+        return { status: 200, headers: EVENT_STREAM_HEADERS, body: errorEvent(error) };
+      const retryAfterHeader =
         body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
       return jsonResponse(status, body, {
-        ...retryAfter,
+        ...retryAfterHeader,
         ...(status === 401 && { 'www-authenticate': 'Bearer' }),
         ...(thrown instanceof HttpError ? thrown.headers : {}),
       });
     }
   }
 
-  async #call(http: HttpRequest): Promise<HttpResponse> {
-    if (this.#upload !== undefined) return this.#callWithFile(http, this.#upload);
+  async #callMethod(http: HttpRequest): Promise<HttpResponse> {
+    if (this.#uploadMethod !== undefined) return this.#callWithFile(http, this.#uploadMethod);
     const { request, received } = await this.#readRequest(http);
-    return this.#send(http, request, { request: (await received) as Readonly<unknown>, headers: http.headers });
+    return this.#sendCall(http, request, { request: (await received) as Readonly<unknown>, headers: http.headers });
   }
 
   async #callWithFile(http: HttpRequest, upload: UploadMethod<TRequest, TResponse>): Promise<HttpResponse> {
-    const { method, memory, runtime } = this.#parts;
+    const { method, memory, runtime } = this.#routeParts;
     expectUpload(http, this.#limits);
     const body = new UploadBody(http.body(), http.signal, runtime);
     try {
       const { file, fields, chunks } = await openUpload(http, body, this.#limits);
       const { request, received } = await memory.activate(http.signal, () => {
-        const checked = upload.toParameters(fieldsOf(http.query), fields);
-        const characters = (fields ?? []).reduce(
+        const checkedParameters = upload.toParameters(queryFieldsOf(http.query), fields);
+        const characterCount = (fields ?? []).reduce(
           (sum, [name, value]) => sum + name.length + value.length,
           http.query.length,
         );
-        return { ...checked, memoryBytes: checked.memoryBytes + 2 * characters };
+        return { ...checkedParameters, memoryBytes: checkedParameters.memoryBytes + 2 * characterCount };
       });
       const call = { request: (await received) as Readonly<unknown>, headers: http.headers, file };
       const requests = (method.upload ? withParameters(request, chunks) : chunks) as AsyncIterable<TRequest>;
-      const response = await this.#send({ ...http, upload: body }, requests, call);
+      const response = await this.#sendCall({ ...http, upload: body }, requests, call);
       if (typeof response.body === 'object') {
         const readAhead = new ReadAhead(response.body, body, runtime.clock);
         const length = await readAhead.waitForStart();
@@ -248,12 +251,12 @@ export class Route<TRequest, TResponse> {
     }
   }
 
-  async #send(
+  async #sendCall(
     http: RequestWithUpload,
     request: RequestOrStream<TRequest>,
     call: HttpCall<unknown>,
   ): Promise<HttpResponse> {
-    const { method, channel, settings } = this.#parts;
+    const { method, channel, settings } = this.#routeParts;
     const options = await this.#callOptions(http, call);
     http.sendContinue?.();
     const { download } = settings;
@@ -262,32 +265,32 @@ export class Route<TRequest, TResponse> {
         ...NO_STORE_HEADERS,
         ...(typeof download === 'function' ? await chosenHeaders(download, call) : downloadHeaders(download)),
       };
-      const body = await this.#download(http, request, options);
+      const body = await this.#callAsDownload(http, request, options);
       if (http.method === 'HEAD') await body.return();
       return { status: 200, headers, body: http.method === 'HEAD' ? undefined : body };
     }
-    if (this.#hasStreamedResponse) return this.#stream(http, request as TRequest, options);
+    if (this.#hasStreamedResponse) return this.#callAsEventStream(http, request as TRequest, options);
     // This wait makes the calls of requests that arrived together start in the same tick, so that
     // they share network packets.
-    if (this.#parts.isRemote && this.#upload === undefined) await this.#parts.eventCounter.wait();
-    const json = this.#json.fromResponse(await channel.unary(method, request, options));
-    return json === undefined ? NO_CONTENT : jsonResponse(200, json);
+    if (this.#routeParts.isRemote && this.#uploadMethod === undefined) await this.#routeParts.eventCounter.wait();
+    const json = this.#jsonMethod.fromResponse(await channel.unary(method, request, options));
+    return json === undefined ? NO_CONTENT_RESPONSE : jsonResponse(200, json);
   }
 
   get #hasStreamedResponse(): boolean {
-    const { kind } = this.#parts.method;
+    const { kind } = this.#routeParts.method;
     return kind === 'serverStreaming' || kind === 'bidirectional';
   }
 
-  async #download(
+  async #callAsDownload(
     http: RequestWithUpload,
     request: RequestOrStream<TRequest>,
     options: StreamOptions<TRequest, TResponse>,
   ): Promise<Events> {
-    const { method, channel } = this.#parts;
+    const { method, channel } = this.#routeParts;
     const items = this.#hasStreamedResponse
       ? channel.stream(method, request, options)
-      : oneItem(channel.unary(method, request, options));
+      : streamOfOneItem(channel.unary(method, request, options));
     return openDownload(items, async (thrown) => {
       // The client sees only a broken connection, so the error is logged whatever its code.
       if (!http.signal.aborted) this.#logFailure(http.upload?.failure ?? thrown, http);
@@ -296,38 +299,40 @@ export class Route<TRequest, TResponse> {
     });
   }
 
-  async #stream(
+  async #callAsEventStream(
     http: RequestWithUpload,
     request: TRequest,
     options: StreamOptions<TRequest, TResponse>,
   ): Promise<HttpResponse> {
-    const { method, runtime, channel, eventCounter } = this.#parts;
-    if (http.method === 'HEAD') return { status: 200, headers: EVENT_STREAM, body: undefined };
+    const { method, runtime, channel, eventCounter } = this.#routeParts;
+    if (http.method === 'HEAD') return { status: 200, headers: EVENT_STREAM_HEADERS, body: undefined };
     const isResumable = http.method === 'GET' && options.resume !== undefined;
-    const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
-    const call = cursor?.count ? await this.#resumedCall(http, { request, options }, cursor) : { request, options };
+    const resumeCursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
+    const call = resumeCursor?.count
+      ? await this.#resumedCall(http, { request, options }, resumeCursor)
+      : { request, options };
     // The decoded item is released now. The client controls its size and may have forged it, and
     // the cursor stays in memory as long as the stream.
-    if (cursor) cursor.lastItem = undefined;
+    if (resumeCursor) resumeCursor.lastItem = undefined;
     const items = channel.stream(method, call.request, call.options);
-    const first = items.next();
+    const firstItem = items.next();
     // The headers wait a while for the first item, so that an early error can still be reported
     // with an HTTP error status.
-    const outcome = await waitFor(first, {
+    const outcome = await waitFor(firstItem, {
       clock: runtime.clock,
       ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS,
     });
-    const body = eventStream(items, first, {
+    const body = eventStream(items, firstItem, {
       clock: runtime.clock,
       counter: eventCounter,
       startsQuiet: outcome !== 'done',
       toEvent: (item) => {
-        const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
-        return cursor === undefined ? data : `id: ${this.#eventId(++cursor.count, item)}\n${data}`;
+        const dataLine = `data: ${JSON.stringify(this.#jsonMethod.fromResponse(item) ?? null)}`;
+        return resumeCursor === undefined ? dataLine : `id: ${this.#eventId(++resumeCursor.count, item)}\n${dataLine}`;
       },
       toError: (thrown) => this.#toPublicError(thrown, http),
     });
-    return { status: 200, headers: EVENT_STREAM, body };
+    return { status: 200, headers: EVENT_STREAM_HEADERS, body };
   }
 
   /**
@@ -335,18 +340,18 @@ export class Route<TRequest, TResponse> {
    * all that `resume` needs, so the client can resume the stream at any gateway.
    */
   #eventId(count: number, item: TResponse): string {
-    const id = `${count}.${this.#json.toBytes(item).toString('base64url')}`;
-    if (id.length > LONG_ID_BYTES) {
-      this.#parts.log.record(
+    const eventId = `${count}.${this.#jsonMethod.toBytes(item).toString('base64url')}`;
+    if (eventId.length > LONG_ID_BYTES) {
+      this.#routeParts.log.note(
         'warn',
         'an event id may be too long for a header, so an EventSource cannot resume after it: send smaller items',
         {
           key: this.method,
-          fields: () => ({ method: this.method, bytes: id.length }),
+          fields: () => ({ method: this.method, bytes: eventId.length }),
         },
       );
     }
-    return id;
+    return eventId;
   }
 
   /**
@@ -357,19 +362,19 @@ export class Route<TRequest, TResponse> {
   async #resumedCall(
     http: HttpRequest,
     { request, options }: StreamCall<TRequest, TResponse>,
-    { lastItem, count }: Cursor<TResponse>,
+    { lastItem, count }: ResumeCursor<TResponse>,
   ): Promise<StreamCall<TRequest, TResponse>> {
     const requestAfter = async (item: TResponse, furtherItems: number): Promise<TRequest> =>
       (await options.resume?.(request, item, count + furtherItems)) ?? request;
     const resumeRequest = await requestAfter(lastItem as TResponse, 0);
-    const received = {
-      request: (await this.#json.toReceived(resumeRequest)) as Readonly<unknown>,
+    const receivedCall = {
+      request: (await this.#jsonMethod.toReceived(resumeRequest)) as Readonly<unknown>,
       headers: http.headers,
     };
     return {
       request: resumeRequest,
       options: {
-        ...(await this.#callOptions(http, received)),
+        ...(await this.#callOptions(http, receivedCall)),
         resume: (_, item, furtherItems) => requestAfter(item, furtherItems),
       },
     };
@@ -380,44 +385,52 @@ export class Route<TRequest, TResponse> {
    * its connection.
    * @throws RpcError `INVALID_ARGUMENT`
    */
-  async #readCursor(id: string | undefined): Promise<Cursor<TResponse>> {
+  async #readCursor(id: string | undefined): Promise<ResumeCursor<TResponse>> {
     if (id === undefined) return { count: 0, lastItem: undefined };
     try {
-      const [, count, lastItem] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
-      if (lastItem === undefined) throw new RangeError('not a count and an item');
-      return { count: Number(count), lastItem: await this.#json.fromBytes(Buffer.from(lastItem, 'base64url')) };
+      const [, itemCountText, lastItemBase64] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
+      if (lastItemBase64 === undefined) throw new RangeError('not a count and an item');
+      return {
+        count: Number(itemCountText),
+        lastItem: await this.#jsonMethod.fromBytes(Buffer.from(lastItemBase64, 'base64url')),
+      };
     } catch {
       throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
     }
   }
 
   async #readRequest(http: HttpRequest): Promise<CheckedRequest<TRequest>> {
-    const parse = await this.#receive(http);
-    return this.#parts.memory.activate(http.signal, () => {
-      const { json, memoryBytes } = parse();
-      const checked = this.#json.toRequest(json);
-      return { request: checked.request, received: checked.received, memoryBytes: memoryBytes + checked.memoryBytes };
+    const parseJsonBody = await this.#receiveBody(http);
+    return this.#routeParts.memory.activate(http.signal, () => {
+      const { json, memoryBytes } = parseJsonBody();
+      const checkedRequest = this.#jsonMethod.toRequest(json);
+      return {
+        request: checkedRequest.request,
+        received: checkedRequest.received,
+        memoryBytes: memoryBytes + checkedRequest.memoryBytes,
+      };
     });
   }
 
   /** Waits until the request is complete, and returns a function that parses it. */
-  async #receive(http: HttpRequest): Promise<() => ParsedJson> {
+  async #receiveBody(http: HttpRequest): Promise<() => ParsedJson> {
     const { method, query, headers, signal } = http;
-    if ((method === 'GET' || method === 'HEAD') && this.#parts.method.safe)
-      return () => ({ json: readQuery(fieldsOf(query), this.#json.layout), memoryBytes: 2 * query.length });
+    if ((method === 'GET' || method === 'HEAD') && this.#routeParts.method.safe)
+      return () => ({ json: readQuery(queryFieldsOf(query), this.#jsonMethod.layout), memoryBytes: 2 * query.length });
     this.#expectJsonPost(http);
     const body = http.body();
     const announcedBytes = Number(headers['content-length']) || 0;
     if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
     // A middleware that has read the body into bytes has also decompressed it.
     if (body.kind === 'bytes') return () => parseRequest(body.bytes);
-    if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
+    if (announcedBytes > this.#routeParts.maxBodyBytes) throw tooLargeError(this.#routeParts.maxBodyBytes);
     http.sendContinue?.();
-    const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
+    const bodyBytes =
+      body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#routeParts);
     // The body is empty although the client announced one. A framework may have built its `Request`
     // from a stream that another reader had already consumed.
-    if (bytes.length === 0 && announcedBytes > 0) throw bodyTakenError();
-    return () => parseRequest(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
+    if (bodyBytes.length === 0 && announcedBytes > 0) throw bodyTakenError();
+    return () => parseRequest(decompress(bodyBytes, headers['content-encoding'], this.#routeParts.maxBodyBytes));
   }
 
   /**
@@ -425,58 +438,58 @@ export class Route<TRequest, TResponse> {
    * forgery, because browsers send such a request from another origin only after a CORS preflight.
    */
   #expectJsonPost({ method, headers }: HttpRequest): void {
-    const { safe = false } = this.#parts.method;
+    const { safe = false } = this.#routeParts.method;
     if (method !== 'POST') {
-      const allow = safe ? 'GET, HEAD, POST' : 'POST';
+      const allowedMethods = safe ? 'GET, HEAD, POST' : 'POST';
       throw new HttpError(405, 'UNIMPLEMENTED', {
         message: `Expected ${safe ? 'GET or POST' : 'POST'}, got ${method}`,
-        headers: { allow },
+        headers: { allow: allowedMethods },
       });
     }
-    const type = headers['content-type'];
-    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return;
-    const message = `Expected JSON with the header "Content-Type: application/json", got ${type ?? 'none'}`;
+    const contentType = headers['content-type'];
+    if (/^application\/json *(?:;|$)/iu.test(contentType ?? '')) return;
+    const message = `Expected JSON with the header "Content-Type: application/json", got ${contentType ?? 'none'}`;
     throw new HttpError(415, 'INVALID_ARGUMENT', { message });
   }
 
   async #callOptions(http: RequestWithUpload, call: HttpCall<unknown>): Promise<StreamOptions<TRequest, TResponse>> {
-    const { settings, forwardHeaders } = this.#parts;
+    const { settings, forwardHeaders } = this.#routeParts;
     const { headers } = http;
     const { signal } = http.upload ?? http;
     try {
       const options = await settings.options?.(call);
-      const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
+      const metadata: Metadata = { ...pickHeaders(headers, forwardHeaders), ...options?.metadata };
       return Object.assign({}, options, { metadata, signal, isRelaying: () => !signal.aborted }) as StreamOptions<
         TRequest,
         TResponse
       >;
     } catch (thrown) {
-      throw fromCallback(thrown, 'chooseOptions');
+      throw callbackError(thrown, 'chooseOptions');
     }
   }
 
   async #toPublicError(cause: unknown, http: RequestWithUpload, logsHidden = true): Promise<PublicError> {
-    const thrown = http.upload?.failure ?? cause;
-    const error = http.signal.reason === GATEWAY_CLOSED ? GATEWAY_CLOSED : RpcError.from(thrown);
-    const { isHidden, ...publicError } = toPublicError(error, await this.#json.fromDetails(error));
-    if (isHidden && logsHidden && !http.signal.aborted) this.#logFailure(thrown, http);
+    const thrownError = http.upload?.failure ?? cause;
+    const error = http.signal.reason === GATEWAY_CLOSED ? GATEWAY_CLOSED : RpcError.from(thrownError);
+    const { isHidden, ...publicError } = toPublicError(error, await this.#jsonMethod.fromDetails(error));
+    if (isHidden && logsHidden && !http.signal.aborted) this.#logFailure(thrownError, http);
     return publicError;
   }
 
   #logFailure(thrown: unknown, { headers }: HttpRequest): void {
-    const { name: method } = this.#parts.method;
+    const { name: method } = this.#routeParts.method;
     const { code, message } = RpcError.from(thrown);
-    const worker = failedWorkerOf(thrown);
-    this.#parts.log.record('warn', 'a call over HTTP failed', {
-      key: `${method} ${code} ${worker}`,
+    const failedWorker = failedWorkerOf(thrown);
+    this.#routeParts.log.note('warn', 'a call over HTTP failed', {
+      key: `${method} ${code} ${failedWorker}`,
       // An error that is not an `RpcError` was thrown by `chooseOptions`, so its stack trace is
       // logged to show where.
       fields: () => ({
         method,
         code,
-        ...(worker !== undefined && { worker }),
+        ...(failedWorker !== undefined && { worker: failedWorker }),
         error: thrown instanceof RpcError ? message : explain(thrown),
-        trace_id: traceIdOf(pick(headers, ['traceparent'])),
+        trace_id: traceIdOf(pickHeaders(headers, ['traceparent'])),
       }),
     });
   }
@@ -491,7 +504,7 @@ interface RequestWithUpload extends HttpRequest {
  * The position in a resumable stream: the number of items so far, and the last item before a
  * reconnect.
  */
-interface Cursor<TResponse> {
+interface ResumeCursor<TResponse> {
   count: number;
   lastItem: TResponse | undefined;
 }
@@ -508,7 +521,7 @@ async function chosenHeaders(
   try {
     return downloadHeaders(await choose(call));
   } catch (thrown) {
-    throw fromCallback(thrown, 'download');
+    throw callbackError(thrown, 'download');
   }
 }
 
@@ -517,12 +530,12 @@ async function chosenHeaders(
  * that the callback made, it is wrapped as it would be in a handler, because it is not meant for
  * this client.
  */
-function fromCallback(thrown: unknown, name: string): unknown {
+function callbackError(thrown: unknown, name: string): unknown {
   if (!(thrown instanceof RpcError && isCallOutcome(thrown))) return thrown;
   return new RpcError(codeForCaller(thrown), `A call that ${name} made failed with ${thrown.code}: ${thrown.message}`);
 }
 
-async function* oneItem<T>(item: Promise<T>): AsyncGenerator<T> {
+async function* streamOfOneItem<T>(item: Promise<T>): AsyncGenerator<T> {
   yield await item;
 }
 
@@ -534,7 +547,7 @@ function parseRequest(bytes: Buffer): ParsedJson {
   return bytes.length === 0 ? { json: {}, memoryBytes: 0 } : parseBody(bytes);
 }
 
-function fieldsOf(query: string): URLSearchParams {
+function queryFieldsOf(query: string): URLSearchParams {
   if (query.split('&', MAX_FIELDS + 1).length > MAX_FIELDS)
     throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
   try {
@@ -551,7 +564,7 @@ function fieldsOf(query: string): URLSearchParams {
   return new URLSearchParams(query);
 }
 
-function pick(headers: HttpRequest['headers'], names: readonly string[]): Record<string, string> {
+function pickHeaders(headers: HttpRequest['headers'], names: readonly string[]): Record<string, string> {
   return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])));
 }
 
@@ -562,10 +575,10 @@ export function jsonResponse(
   headers: Readonly<Record<string, string>> = {},
 ): HttpResponse {
   const body = JSON.stringify(value);
-  const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
+  const contentHeaders = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
   // `Object.assign` is used because, in Node.js 20, an object literal that begins with a spread
   // would give each response its own V8 hidden class.
-  return { status, headers: Object.assign({}, NO_STORE_HEADERS, own, headers), body };
+  return { status, headers: Object.assign({}, NO_STORE_HEADERS, contentHeaders, headers), body };
 }
 
 /**
@@ -578,13 +591,13 @@ const LONG_ID_BYTES = 8_000;
 const SUBSCRIPTION_HEADERS_MS = 1_000;
 
 const NO_STORE_HEADERS = { 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
-const NO_CONTENT: HttpResponse = { status: 204, headers: NO_STORE_HEADERS, body: undefined };
+const NO_CONTENT_RESPONSE: HttpResponse = { status: 204, headers: NO_STORE_HEADERS, body: undefined };
 
 /**
  * The headers of an event stream. They tell proxies not to delay events by compressing them, or by
  * buffering them as nginx does.
  */
-const EVENT_STREAM = {
+const EVENT_STREAM_HEADERS = {
   ...NO_STORE_HEADERS,
   'content-type': 'text/event-stream',
   'cache-control': 'no-store, no-transform',

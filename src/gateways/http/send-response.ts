@@ -25,7 +25,7 @@ export function unreadResponses(
   log: ThrottledLog,
 ): BufferedResponses<ServerResponse> {
   return new BufferedResponses(maxBufferedBytes, clock, (response) => {
-    log.record(
+    log.note(
       'warn',
       'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
       {
@@ -50,8 +50,13 @@ export function sendResponse(
   // A text is converted to bytes in two cases. For a large text, the socket would keep both the
   // string and its bytes in memory. And with a text body, Node.js writes the headers as UTF-8,
   // which would corrupt headers that are relayed from another server.
-  const bytes = typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY) ? Buffer.from(body) : body;
-  return sendWhole(response, { status, headers, body: bytes instanceof Uint8Array ? [bytes] : bytes }, reader);
+  const bodyToSend =
+    typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY_LENGTH) ? Buffer.from(body) : body;
+  return sendWholeBody(
+    response,
+    { status, headers, body: bodyToSend instanceof Uint8Array ? [bodyToSend] : bodyToSend },
+    reader,
+  );
 }
 
 /** The number of bytes in all chunks. */
@@ -59,15 +64,15 @@ export function lengthOf(chunks: readonly Uint8Array[]): number {
   return chunks.reduce((sum, { length }) => sum + length, 0);
 }
 
-type WithBody<T> = Omit<SentResponse, 'body'> & { readonly body: T };
+type ResponseWithBody<T> = Omit<SentResponse, 'body'> & { readonly body: T };
 
-async function sendWhole(
+async function sendWholeBody(
   response: ServerResponse,
-  { status, headers, body }: WithBody<string | Uint8Array[] | undefined>,
+  { status, headers, body }: ResponseWithBody<string | Uint8Array[] | undefined>,
   { disconnected, unread, clock }: Reader,
 ): Promise<void> {
-  const length = Array.isArray(body) ? lengthOf(body) : 0;
-  if (!Array.isArray(body) || length <= LARGE_BODY) {
+  const bodyLength = Array.isArray(body) ? lengthOf(body) : 0;
+  if (!Array.isArray(body) || bodyLength <= LARGE_BODY_LENGTH) {
     response.writeHead(status, withLengthLast(headers));
     return endResponse(
       response,
@@ -75,36 +80,36 @@ async function sendWhole(
       clock,
     );
   }
-  response.writeHead(status, withLengthLast({ ...headers, 'content-length': length }));
+  response.writeHead(status, withLengthLast({ ...headers, 'content-length': bodyLength }));
   // A large body is written in slices, so that each `drain` event shows that the client is still
   // reading.
   const slices = body.flatMap(toSlices);
-  const last = slices.pop();
+  const lastSlice = slices.pop();
   let queuedBytes = 0;
   for (const slice of slices) {
     queuedBytes += slice.length;
-    if (!disconnected.aborted) unread.hold(response, length);
+    if (!disconnected.aborted) unread.hold(response, bodyLength);
     if (response.write(slice) || queuedBytes < SLICE_BYTES) continue;
     await once(response, 'drain', { signal: disconnected });
     queuedBytes = 0;
   }
-  if (!disconnected.aborted) unread.hold(response, length);
-  endResponse(response, last, clock);
+  if (!disconnected.aborted) unread.hold(response, bodyLength);
+  endResponse(response, lastSlice, clock);
 }
 
 function toSlices(bytes: Uint8Array): Uint8Array[] {
   const slices: Uint8Array[] = [];
-  for (let start = 0; start < bytes.length; start += SLICE_BYTES)
-    slices.push(bytes.subarray(start, start + SLICE_BYTES));
+  for (let byteOffset = 0; byteOffset < bytes.length; byteOffset += SLICE_BYTES)
+    slices.push(bytes.subarray(byteOffset, byteOffset + SLICE_BYTES));
   return slices;
 }
 
 async function sendStream(
   response: ServerResponse,
-  { status, headers, body }: WithBody<Pick<Events, 'next' | 'return'>>,
+  { status, headers, body }: ResponseWithBody<Pick<Events, 'next' | 'return'>>,
   { disconnected, unread, clock, ownsServer = false }: Reader,
 ): Promise<void> {
-  const hold = (bytes: number): void => {
+  const trackUnreadBytes = (bytes: number): void => {
     if (!disconnected.aborted) unread.hold(response, bytes);
   };
   response.writeHead(status, withLengthLast(headers));
@@ -113,22 +118,22 @@ async function sendStream(
   const socket = ownsServer && isChunked(response, headers) ? response.socket : null;
   // A callback is used because `for await` would keep each event in memory until the next event
   // arrives.
-  const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
+  const writeEvent = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
     if (done) return 'done';
-    // The socket is written directly only while the response has nothing buffered, so that an event
-    // cannot overtake earlier events. Newer versions of Node.js buffer writes in the response until
-    // the next tick, where the socket does not count them.
+    // Writing straight to the socket is faster, but the event would overtake earlier events that
+    // are still buffered in the response object. Newer versions of Node.js keep writes there until
+    // the next tick, so it is the response's buffer that must be empty, not the socket's.
     if (socket !== null && response.writableLength === 0 && writeChunk(socket, value)) return 'sent';
     return response.write(value) ? 'sent' : 'full';
   };
   try {
     for (;;) {
-      const outcome = await body.next().then(write);
+      const outcome = await body.next().then(writeEvent);
       if (outcome === 'done') break;
       if (outcome === 'sent') continue;
-      hold(response.writableLength);
+      trackUnreadBytes(response.writableLength);
       await once(response, 'drain', { signal: disconnected });
-      hold(0);
+      trackUnreadBytes(0);
     }
   } finally {
     await body.return();
@@ -171,7 +176,7 @@ function isChunked({ req, statusCode }: ServerResponse, headers: SentResponse['h
  * `response.write`, which also handles a slow client.
  */
 function writeChunk(socket: Socket, value: EncodedEvent): boolean {
-  if (typeof value !== 'string' || value === '' || value.length > LARGE_BODY || !socket.writable) return false;
+  if (typeof value !== 'string' || value === '' || value.length > LARGE_BODY_LENGTH || !socket.writable) return false;
   socket.write(`${Buffer.byteLength(value).toString(16)}\r\n${value}\r\n`);
   return true;
 }
@@ -192,5 +197,5 @@ function unreadError(): RpcError {
   return new RpcError('RESOURCE_EXHAUSTED', 'The client does not read its responses');
 }
 
-const LARGE_BODY = 16_384;
+const LARGE_BODY_LENGTH = 16_384;
 const SLICE_BYTES = 262_144;

@@ -2,7 +2,7 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { onAbort } from '../../base/util/abort.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import { DISCARD_MS } from './client-connection.ts';
+import { DISCARD_TIMEOUT_MS } from './client-connection.ts';
 import { HttpError } from './http-error.ts';
 import { type RequestBody, stalledError } from './request-bodies.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
@@ -18,14 +18,14 @@ import { iterateBody } from './shared-body.ts';
 export class UploadBody {
   readonly #chunks: AsyncIterator<Uint8Array> | Iterator<Uint8Array>;
   readonly #runtime: Runtime;
-  readonly #ended = new AbortController();
+  readonly #endController = new AbortController();
   /**
    * The result for the next `read()`: a read that has already started, or the remainder of a large
    * chunk.
    */
-  #next: Promise<IteratorResult<Uint8Array>> | undefined;
-  readonly #over = new Deferred<void>();
-  #isOver = false;
+  #nextChunk: Promise<IteratorResult<Uint8Array>> | undefined;
+  readonly #uploadEnded = new Deferred<void>();
+  #hasEnded = false;
   #failure: RpcError | undefined;
 
   /** @throws RpcError `INTERNAL` when a middleware has taken or changed bytes */
@@ -35,26 +35,26 @@ export class UploadBody {
     this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : body.chunks ? iterateBody(body.chunks) : [].values();
     // The first read starts immediately. A middleware that listens for `data` has put the stream
     // into flowing mode, so chunks would otherwise be lost.
-    this.#next = this.#pull();
-    this.#next.catch(() => undefined);
-    if (disconnected.aborted) this.#ended.abort(disconnected.reason);
-    else onAbort(disconnected, () => this.#ended.abort(disconnected.reason));
+    this.#nextChunk = this.#pullChunk();
+    this.#nextChunk.catch(() => undefined);
+    if (disconnected.aborted) this.#endController.abort(disconnected.reason);
+    else onAbort(disconnected, () => this.#endController.abort(disconnected.reason));
   }
 
   /**
    * The signal that cancels the call. It aborts when the client disconnects or the upload fails.
    */
   get signal(): AbortSignal {
-    return this.#ended.signal;
+    return this.#endController.signal;
   }
 
   get isOver(): boolean {
-    return this.#isOver;
+    return this.#hasEnded;
   }
 
   /** Resolves when {@link isOver} becomes true. */
   get over(): Promise<void> {
-    return this.#over.promise;
+    return this.#uploadEnded.promise;
   }
 
   /**
@@ -70,19 +70,19 @@ export class UploadBody {
    * @throws RpcError
    */
   async read(): Promise<Uint8Array | undefined> {
-    if (this.#isOver) throw endedError();
-    const next = this.#next ?? this.#pull();
-    this.#next = undefined;
-    const outcome = await waitFor(next, { clock: this.#runtime.clock, ms: STALL_TIMEOUT_MS, signal: this.signal });
+    if (this.#hasEnded) throw endedError();
+    const nextChunk = this.#nextChunk ?? this.#pullChunk();
+    this.#nextChunk = undefined;
+    const outcome = await waitFor(nextChunk, { clock: this.#runtime.clock, ms: STALL_TIMEOUT_MS, signal: this.signal });
     if (outcome === 'timeout') throw stalledError();
-    if (outcome === 'aborted' || this.#isOver) throw endedError();
-    const { done, value } = await next;
+    if (outcome === 'aborted' || this.#hasEnded) throw endedError();
+    const { done, value } = await nextChunk;
     if (done) {
-      this.#isOver = true;
-      this.#over.resolve();
+      this.#hasEnded = true;
+      this.#uploadEnded.resolve();
       return undefined;
     }
-    if (value.length > MAX_CHUNK_BYTES) this.#next = Promise.resolve({ value: value.subarray(MAX_CHUNK_BYTES) });
+    if (value.length > MAX_CHUNK_BYTES) this.#nextChunk = Promise.resolve({ value: value.subarray(MAX_CHUNK_BYTES) });
     return value.subarray(0, MAX_CHUNK_BYTES);
   }
 
@@ -92,20 +92,20 @@ export class UploadBody {
    */
   fail(error: RpcError): void {
     if (!this.signal.aborted) this.#failure = error;
-    this.#ended.abort(error);
+    this.#endController.abort(error);
     this.close();
   }
 
   /** Discards the rest of the body, which the call no longer needs. Idempotent. */
   close(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#over.resolve();
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
+    this.#uploadEnded.resolve();
     // The response has already been decided, so an error in the rest of the body can be ignored.
-    this.#discard().catch(() => undefined);
+    this.#discardRest().catch(() => undefined);
   }
 
-  async #pull(): Promise<IteratorResult<Uint8Array>> {
+  async #pullChunk(): Promise<IteratorResult<Uint8Array>> {
     try {
       return await this.#chunks.next();
     } catch (cause) {
@@ -114,11 +114,11 @@ export class UploadBody {
     }
   }
 
-  async #discard(): Promise<void> {
+  async #discardRest(): Promise<void> {
     const { clock, scheduler } = this.#runtime;
-    const until = clock.now() + DISCARD_MS;
+    const discardDeadline = clock.now() + DISCARD_TIMEOUT_MS;
     while (!(await this.#chunks.next()).done) {
-      if (clock.now() >= until) return void (await this.#chunks.return?.());
+      if (clock.now() >= discardDeadline) return void (await this.#chunks.return?.());
       await scheduler.yield();
     }
   }

@@ -20,16 +20,16 @@ type Field = readonly [name: string, value: string];
  * the form's fields. A method that takes only the stream has no such parameters.
  */
 export class UploadMethod<TRequest, TResponse> {
-  readonly #json: JsonMethod<TRequest, TResponse>;
-  readonly #parameters: LayoutType | undefined;
+  readonly #jsonMethod: JsonMethod<TRequest, TResponse>;
+  readonly #parametersType: LayoutType | undefined;
 
   /** @throws RpcError `INVALID_ARGUMENT` if the stream has other items than bytes */
   constructor({ name, upload }: AnyMethod, json: JsonMethod<TRequest, TResponse>) {
-    this.#json = json;
+    this.#jsonMethod = json;
     const types = layoutTypes(json.layout);
     const message = unwrapType(readLayoutType(json.layout.request), types);
-    this.#parameters = upload && fieldOf(message, '$parameters', types);
-    if (!mayBeBytes(upload ? fieldOf(message, '$item', types) : message))
+    this.#parametersType = upload && fieldTypeOf(message, '$parameters', types);
+    if (!mayBeBytes(upload ? fieldTypeOf(message, '$item', types) : message))
       throw new RpcError(
         'INVALID_ARGUMENT',
         `${name} takes a stream, which browsers can only send as a file: make it a stream of Uint8Array, or add a method that takes one request`,
@@ -43,20 +43,20 @@ export class UploadMethod<TRequest, TResponse> {
    */
   toParameters(query: Iterable<Field>, form: readonly Field[] | undefined): CheckedRequest<unknown> {
     const layout: MethodLayout = {
-      ...this.#json.layout,
-      request: this.#parameters ? layoutText(this.#parameters) : '{}',
+      ...this.#jsonMethod.layout,
+      request: this.#parametersType ? layoutText(this.#parametersType) : '{}',
     };
     const json = form === undefined ? readQuery(query, layout) : readForm(query, form, layout);
-    if (this.#parameters === undefined) return { request: json, received: json, memoryBytes: 0 };
+    if (this.#parametersType === undefined) return { request: json, received: json, memoryBytes: 0 };
     try {
-      const { request, received, memoryBytes } = this.#json.toRequest({ $parameters: json });
-      const checked = Promise.resolve(received).then(parametersIn, (error) => refuse(error, form));
+      const { request, received, memoryBytes } = this.#jsonMethod.toRequest({ $parameters: json });
+      const checkedParameters = Promise.resolve(received).then(parametersIn, (error) => refuseParameters(error, form));
       // This prevents an unhandled rejection if the request is refused for another reason before
       // the promise is awaited.
-      checked.catch(() => undefined);
-      return { request: parametersIn(request), received: checked, memoryBytes };
+      checkedParameters.catch(() => undefined);
+      return { request: parametersIn(request), received: checkedParameters, memoryBytes };
     } catch (error) {
-      return refuse(error, form);
+      return refuseParameters(error, form);
     }
   }
 }
@@ -77,7 +77,7 @@ function mayBeBytes(type: LayoutType | undefined): boolean {
   return type?.kind === 'scalar' && (type.name === 'bytes' || type.name === 'any');
 }
 
-function fieldOf(type: LayoutType | undefined, name: string, types: LayoutTypes): LayoutType | undefined {
+function fieldTypeOf(type: LayoutType | undefined, name: string, types: LayoutTypes): LayoutType | undefined {
   const field = type?.kind === 'struct' ? type.fields.find((one) => one.name === name) : undefined;
   return field && unwrapType(field.type, types);
 }
@@ -98,7 +98,7 @@ function parametersIn(message: unknown): unknown {
  * Rethrows a validation error without `$parameters` in the field's path. That name belongs to the
  * internal message which wraps the parameters, and means nothing to HTTP clients.
  */
-function refuse(thrown: unknown, form: readonly Field[] | undefined): never {
+function refuseParameters(thrown: unknown, form: readonly Field[] | undefined): never {
   const { code, message } = RpcError.from(thrown);
   // A field that seems to be missing may come after the file, where the form has not been read yet,
   // so the message gets a hint. The pattern has several words because each schema library describes

@@ -57,12 +57,12 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
       message: `Expected an upload without Content-Encoding, got ${encoding}`,
       headers: { 'accept-encoding': 'identity' },
     });
-  const range = headers['content-range'];
+  const contentRange = headers['content-range'];
   // A server that does not support partial uploads must refuse them (RFC 9110, section 14.5).
-  if (range !== undefined && !isWholeFile(range))
+  if (contentRange !== undefined && !isWholeFile(contentRange))
     throw new RpcError(
       'INVALID_ARGUMENT',
-      `Expected a whole file, got Content-Range: ${range}. An upload cannot be resumed or split: send all of it in one request`,
+      `Expected a whole file, got Content-Range: ${contentRange}. An upload cannot be resumed or split: send all of it in one request`,
     );
   if (isForm(http)) {
     if (Number(headers['content-length']) > maxFileBytes + maxBodyBytes) throw fileTooLargeError(maxFileBytes);
@@ -99,17 +99,17 @@ async function* readFile(
   body: UploadBody,
   { maxFileBytes, mayBeEmpty }: { readonly maxFileBytes: number; readonly mayBeEmpty: boolean },
 ): AsyncGenerator<Uint8Array> {
-  let bytes = 0;
+  let fileBytes = 0;
   try {
     for (let chunk = await source.read(); chunk !== undefined; chunk = await source.read()) {
-      bytes += chunk.length;
-      if (bytes > maxFileBytes) throw fileTooLargeError(maxFileBytes);
+      fileBytes += chunk.length;
+      if (fileBytes > maxFileBytes) throw fileTooLargeError(maxFileBytes);
       if (chunk.length > 0) yield chunk;
     }
     // An empty file despite a `Content-Length` means that a framework built its `Request` from a
     // stream that another reader had already consumed. A file that is merely shorter than announced
     // is accepted, because a middleware may have decoded the body and kept the header.
-    if (bytes === 0 && !mayBeEmpty) throw bodyTakenError();
+    if (fileBytes === 0 && !mayBeEmpty) throw bodyTakenError();
   } catch (thrown) {
     const error = RpcError.from(thrown);
     // `CANCELLED` means that the call has already ended for another reason, so the upload is not at
@@ -120,8 +120,8 @@ async function* readFile(
 }
 
 function isWholeFile(range: string): boolean {
-  const [, last, size] = /^bytes[ =]0-(-1|\d+)\/(\d+)$/iu.exec(range) ?? [];
-  return Number(last) + 1 === Number(size);
+  const [, lastByteIndex, totalBytes] = /^bytes[ =]0-(-1|\d+)\/(\d+)$/iu.exec(range) ?? [];
+  return Number(lastByteIndex) + 1 === Number(totalBytes);
 }
 
 function isForm({ headers }: RequestHead): boolean {
@@ -137,13 +137,13 @@ function isCrossOrigin({ headers, host }: RequestHead): boolean {
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';
   if (origin === undefined) return false;
   if (!URL.canParse(origin)) return true;
-  const page = new URL(origin);
+  const originUrl = new URL(origin);
   // Each proxy in a chain appends a host, so the first entry is the one that the browser used. The
   // hosts are compared as URLs, because a proxy may include the default port.
-  const forwarded = headers['x-forwarded-host']?.split(',', 1)[0]?.trim();
-  return ![host, forwarded].some((own) => {
-    const url = `${page.protocol}//${own}`;
-    return own && URL.canParse(url) && new URL(url).host === page.host;
+  const forwardedHost = headers['x-forwarded-host']?.split(',', 1)[0]?.trim();
+  return ![host, forwardedHost].some((own) => {
+    const url = `${originUrl.protocol}//${own}`;
+    return own && URL.canParse(url) && new URL(url).host === originUrl.host;
   });
 }
 

@@ -15,27 +15,27 @@ export class ApiKeys {
    * Maps the hash of each key to the key's name. Looking up a hash instead of the key itself
    * prevents timing attacks.
    */
-  readonly #names = new Map<string, string>();
+  readonly #namesByKeyHash = new Map<string, string>();
 
   /** @throws RpcError `INVALID_ARGUMENT` */
   constructor(keys: readonly ApiKey[]) {
-    const expected = 'a list of keys or of { key, name }, each key one word of ASCII characters';
-    if (!Array.isArray(keys)) throw invalidSecret('apiKeys', expected);
+    const expectedFormat = 'a list of keys or of { key, name }, each key one word of ASCII characters';
+    if (!Array.isArray(keys)) throw invalidSecret('apiKeys', expectedFormat);
     for (const [index, entry] of (keys as readonly ApiKey[]).entries()) {
       const { key, name } =
         typeof entry === 'object' && entry !== null ? entry : { key: entry, name: `key-${index + 1}` };
-      if (!isKey(key) || typeof name !== 'string') throw invalidSecret('apiKeys', expected);
-      this.#names.set(hashOf(key), name);
+      if (!isKey(key) || typeof name !== 'string') throw invalidSecret('apiKeys', expectedFormat);
+      this.#namesByKeyHash.set(hashOf(key), name);
       // A key may have been configured with quotes around it. Both forms are accepted, because a
       // client that reads the same file or environment variable may or may not strip the quotes.
-      const bare = hashOf(withoutQuotes(key));
-      if (!this.#names.has(bare)) this.#names.set(bare, name);
+      const unquotedKeyHash = hashOf(withoutQuotes(key));
+      if (!this.#namesByKeyHash.has(unquotedKeyHash)) this.#namesByKeyHash.set(unquotedKeyHash, name);
     }
   }
 
   /** Whether no key is configured, in which case clients need none. */
   get isEmpty(): boolean {
-    return this.#names.size === 0;
+    return this.#namesByKeyHash.size === 0;
   }
 
   /**
@@ -45,11 +45,11 @@ export class ApiKeys {
    */
   expect({ authorization = '', 'x-api-key': plain }: IncomingHttpHeaders): string | undefined {
     if (this.isEmpty) return undefined;
-    const keys = [/^bearer +(\S+)$/iu.exec(authorization)?.[1], plain].filter(isKey);
-    const name = keys.map((key) => this.#names.get(hashOf(key))).find((found) => found !== undefined);
+    const presentedKeys = [/^bearer +(\S+)$/iu.exec(authorization)?.[1], plain].filter(isKey);
+    const name = presentedKeys.map((key) => this.#namesByKeyHash.get(hashOf(key))).find((found) => found !== undefined);
     if (name !== undefined) return name;
     const message =
-      keys.length === 0
+      presentedKeys.length === 0
         ? 'Send an API key in the header "Authorization: Bearer KEY" or "x-api-key: KEY"'
         : 'The API key is wrong';
     throw new RequestError(401, 'invalid_api_key', { message, headers: { 'www-authenticate': 'Bearer' } });

@@ -1,7 +1,7 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
-import { MODEL_SERVICE, MODEL_TAG } from '../../cluster/admin/model-tags.ts';
+import { MODEL_SERVICE, MODEL_TAG_PREFIX } from '../../cluster/admin/model-tags.ts';
 import { CLUSTER_OPTIONS } from '../../cluster/options.ts';
 import type { ClusterNode, JoinOptions } from '../../node/join-cluster.ts';
 import { OWN_OPTIONS } from '../../node/join-cluster.ts';
@@ -33,17 +33,26 @@ export function nodeOptions(
   expectNames('', options, { ...own, maxBodyBytes: true, ...OWN_OPTIONS, ...CLUSTER_OPTIONS });
   const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = withoutUndefined(options);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
-  const join: JoinOptions = Object.fromEntries(Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)));
-  warnOfWrongTypes(resolveRuntime({ runtime: join.runtime, logger: join.server?.logger }).logger, 'object', {
-    tags: join.tags,
-  });
+  const joinOptions: JoinOptions = Object.fromEntries(
+    Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)),
+  );
+  warnOfWrongTypes(
+    resolveRuntime({ runtime: joinOptions.runtime, logger: joinOptions.server?.logger }).logger,
+    'object',
+    {
+      tags: joinOptions.tags,
+    },
+  );
   const maxMessageBytes = maxBodyBytes + MESSAGE_OVERHEAD_BYTES;
   return {
-    closeOnSignal: { graceMs: GRACE_MS },
-    ...join,
-    tags: { ...join.tags },
-    server: { ...join.server, maxMessageBytes: join.server?.maxMessageBytes ?? maxMessageBytes },
-    workers: { ...join.workers, connection: { maxMessageBytes, ...withoutUndefined(join.workers?.connection) } },
+    closeOnSignal: { graceMs: SHUTDOWN_GRACE_MS },
+    ...joinOptions,
+    tags: { ...joinOptions.tags },
+    server: { ...joinOptions.server, maxMessageBytes: joinOptions.server?.maxMessageBytes ?? maxMessageBytes },
+    workers: {
+      ...joinOptions.workers,
+      connection: { maxMessageBytes, ...withoutUndefined(joinOptions.workers?.connection) },
+    },
   };
 }
 
@@ -56,23 +65,23 @@ export function showModels({ server, cluster }: ClusterNode): void {
   server.serviceMeters.slots.add(() => {
     const { inFlight: used = 0, capacity = 0 } = server.limits.get(MODEL_SERVICE) ?? {};
     const isReady = server.health.notServing.every((service) => service !== '' && service !== MODEL_SERVICE);
-    const names = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) =>
-      key.startsWith(MODEL_TAG),
+    const modelTagKeys = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) =>
+      key.startsWith(MODEL_TAG_PREFIX),
     );
-    return names.map((name) => ({ name, used, capacity: isReady ? capacity : 0 }));
+    return modelTagKeys.map((name) => ({ name, used, capacity: isReady ? capacity : 0 }));
   });
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 export function expectPaths(name: string, paths: readonly string[]): void {
   if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
-  const expected =
+  const expectedText =
     name === 'health'
       ? 'a path such as /health'
       : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
   for (const path of paths) {
     if (typeof path !== 'string' || !(isPathPattern(path) || (path === DEFAULT_PATHS && name === 'paths')))
-      throw invalidArgument(name, `${expected}, without a query`, path);
+      throw invalidArgument(name, `${expectedText}, without a query`, path);
     const advice = name === 'health' ? undefined : adviceFor(path);
     if (advice !== undefined)
       throw new RpcError(
@@ -88,4 +97,4 @@ export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;
  * generated text that is appended when a stream is resumed.
  */
 const MESSAGE_OVERHEAD_BYTES = 4 * 1024 * 1024;
-const GRACE_MS = 120_000;
+const SHUTDOWN_GRACE_MS = 120_000;

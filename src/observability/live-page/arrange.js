@@ -50,41 +50,49 @@ export function arrange(boxes, relations, space) {
   const { gap } = space;
   const columns = columnsOf(boxes, relations);
   const preferredWidths = columns.map((roles) => Math.max(...roles.flat().map((box) => box.width)));
-  const sum = preferredWidths.reduce((total, each) => total + each, 0);
-  const distances = columns.length - 1;
+  const totalPreferredWidth = preferredWidths.reduce((total, each) => total + each, 0);
+  const columnGapCount = columns.length - 1;
   const minDistance = Math.min(MIN_COLUMN_DISTANCE, 0.1 * space.width);
-  const scale = Math.max(MIN_SCALE, Math.min(1, (space.width - distances * minDistance) / sum));
-  const width = Math.max(space.width, scale * sum + distances * minDistance);
-  const widths = preferredWidths.map((each) => Math.floor(each * scale));
-  const heights = columns.map((roles, column) => heightOf(roles, { width: widths[column] ?? 0, gap }));
-  const tallest = Math.max(...heights);
-  const free = width - widths.reduce((total, each) => total + each, 0);
-  const distance = distances === 0 ? 0 : Math.min(free / distances, MAX_COLUMN_DISTANCE);
+  const scale = Math.max(MIN_SCALE, Math.min(1, (space.width - columnGapCount * minDistance) / totalPreferredWidth));
+  const totalWidth = Math.max(space.width, scale * totalPreferredWidth + columnGapCount * minDistance);
+  const columnWidths = preferredWidths.map((each) => Math.floor(each * scale));
+  const columnHeights = columns.map((roles, column) =>
+    columnHeightOf(roles, { width: columnWidths[column] ?? 0, gap }),
+  );
+  const maxColumnHeight = Math.max(...columnHeights);
+  const freeWidth = totalWidth - columnWidths.reduce((total, each) => total + each, 0);
+  const columnDistance = columnGapCount === 0 ? 0 : Math.min(freeWidth / columnGapCount, MAX_COLUMN_DISTANCE);
   /** @type {Map<string, Place>} */
-  const places = new Map();
+  const boxPlaces = new Map();
   /** @type {{ role: string, x: number, y: number, width: number }[]} */
-  const labels = [];
+  const roleLabels = [];
   /** @type {{ left: number, right: number, over: number }[]} */
-  const sides = [];
-  let x = (free - distance * distances) / 2;
+  const columnEdges = [];
+  let x = (freeWidth - columnDistance * columnGapCount) / 2;
   for (const [column, roles] of columns.entries()) {
-    const columnWidth = /** @type {number} */ (widths[column]);
-    let y = SPACE_ABOVE_COLUMN + (tallest - /** @type {number} */ (heights[column])) / 2;
-    sides.push({ left: x, right: x + columnWidth, over: y - SPACE_ABOVE_COLUMN / 2 });
+    const columnWidth = /** @type {number} */ (columnWidths[column]);
+    let y = SPACE_ABOVE_COLUMN + (maxColumnHeight - /** @type {number} */ (columnHeights[column])) / 2;
+    columnEdges.push({ left: x, right: x + columnWidth, over: y - SPACE_ABOVE_COLUMN / 2 });
     for (const group of roles) {
       const role = group[0]?.role ?? '';
-      if (role !== '') labels.push({ role, x, y, width: columnWidth });
+      if (role !== '') roleLabels.push({ role, x, y, width: columnWidth });
       y += role === '' ? 0 : LABEL_HEIGHT;
       for (const box of group) {
         const height = box.height(columnWidth);
-        places.set(box.id, { column, x, y, width: columnWidth, height });
+        boxPlaces.set(box.id, { column, x, y, width: columnWidth, height });
         y += height + gap;
       }
       y += GROUP_GAP - gap;
     }
-    x += columnWidth + distance;
+    x += columnWidth + columnDistance;
   }
-  return { places, labels, columns: sides, width, height: tallest + 2 * SPACE_ABOVE_COLUMN };
+  return {
+    places: boxPlaces,
+    labels: roleLabels,
+    columns: columnEdges,
+    width: totalWidth,
+    height: maxColumnHeight + 2 * SPACE_ABOVE_COLUMN,
+  };
 }
 
 /**
@@ -96,8 +104,8 @@ export function arrange(boxes, relations, space) {
 function columnsOf(boxes, relations) {
   const roles = [...new Set(boxes.map(({ role }) => role))];
   const depths = depthsOf(roles, relations);
-  const used = [...new Set(depths.values())].sort((a, b) => a - b);
-  return used.map((depth) =>
+  const usedDepths = [...new Set(depths.values())].sort((a, b) => a - b);
+  return usedDepths.map((depth) =>
     roles.filter((role) => depths.get(role) === depth).map((role) => boxes.filter((box) => box.role === role)),
   );
 }
@@ -110,39 +118,43 @@ function columnsOf(boxes, relations) {
  * @param {readonly (readonly [string, string])[]} relations
  */
 function depthsOf(roles, relations) {
-  const others = relations.filter(([from, to]) => from !== to && roles.includes(from) && roles.includes(to));
-  const depths = new Map(roles.map((role) => [role, others.length === 0 ? roles.indexOf(role) : 0]));
-  const visited = new Set();
+  const crossRoleRelations = relations.filter(
+    ([from, to]) => from !== to && roles.includes(from) && roles.includes(to),
+  );
+  const depthByRole = new Map(roles.map((role) => [role, crossRoleRelations.length === 0 ? roles.indexOf(role) : 0]));
+  const visitedRoles = new Set();
   /** @type {string[]} */
-  const done = [];
+  const finishedRoles = [];
   /** @type {(readonly [string, string])[]} */
-  const forward = [];
+  const forwardRelations = [];
   const visit = (/** @type {string} */ role) => {
-    visited.add(role);
-    for (const relation of others.filter(([from]) => from === role)) {
-      const [, to] = relation;
-      if (visited.has(to) && !done.includes(to)) continue;
-      forward.push(relation);
-      if (!visited.has(to)) visit(to);
+    visitedRoles.add(role);
+    for (const relation of crossRoleRelations.filter(([from]) => from === role)) {
+      const [, calledRole] = relation;
+      if (visitedRoles.has(calledRole) && !finishedRoles.includes(calledRole)) continue;
+      forwardRelations.push(relation);
+      if (!visitedRoles.has(calledRole)) visit(calledRole);
     }
-    done.push(role);
+    finishedRoles.push(role);
   };
-  const called = new Set(others.map(([, to]) => to));
-  for (const role of [...roles.filter((each) => !called.has(each)), ...roles]) if (!visited.has(role)) visit(role);
-  for (const role of done.reverse())
-    for (const [from, to] of forward)
-      if (from === role) depths.set(to, Math.max(depths.get(to) ?? 0, (depths.get(from) ?? 0) + 1));
-  return depths;
+  const calledRoles = new Set(crossRoleRelations.map(([, to]) => to));
+  for (const role of [...roles.filter((each) => !calledRoles.has(each)), ...roles])
+    if (!visitedRoles.has(role)) visit(role);
+  for (const role of finishedRoles.reverse())
+    for (const [callerRole, calledRole] of forwardRelations)
+      if (callerRole === role)
+        depthByRole.set(calledRole, Math.max(depthByRole.get(calledRole) ?? 0, (depthByRole.get(callerRole) ?? 0) + 1));
+  return depthByRole;
 }
 
 /**
  * @param {readonly (readonly Box[])[]} roles
  * @param {{ width: number, gap: number }} column
  */
-function heightOf(roles, { width, gap }) {
-  const ofGroup = (/** @type {readonly Box[]} */ group) =>
+function columnHeightOf(roles, { width, gap }) {
+  const groupHeightOf = (/** @type {readonly Box[]} */ group) =>
     group.reduce((sum, box) => sum + box.height(width) + gap, -gap) + (group[0]?.role === '' ? 0 : LABEL_HEIGHT);
-  return roles.reduce((sum, group) => sum + ofGroup(group) + GROUP_GAP, -GROUP_GAP);
+  return roles.reduce((sum, group) => sum + groupHeightOf(group) + GROUP_GAP, -GROUP_GAP);
 }
 
 /** The space above each column for the lines that skip the column, in pixels. */

@@ -16,22 +16,29 @@ import { html, nothing, svg } from './lit-html.js';
  * @param {(atMs: number | undefined) => void} point called when the pointer moves to another time
  */
 export function charts(history, pointedAtMs, point) {
-  const latest = history.at(-1);
-  if (latest === undefined) return nothing;
-  const shown = history.find(({ atMs }) => atMs >= (pointedAtMs ?? latest.atMs)) ?? latest;
-  const view = { history, nowMs: latest.atMs, shown, isPointed: pointedAtMs !== undefined, point };
-  const when = pointedAtMs === undefined ? nothing : html`<small>${agoText(latest.atMs - shown.atMs)}</small>`;
+  const latestMoment = history.at(-1);
+  if (latestMoment === undefined) return nothing;
+  const shownMoment = history.find(({ atMs }) => atMs >= (pointedAtMs ?? latestMoment.atMs)) ?? latestMoment;
+  const chartView = {
+    history,
+    nowMs: latestMoment.atMs,
+    shown: shownMoment,
+    isPointed: pointedAtMs !== undefined,
+    point,
+  };
+  const ageLabel =
+    pointedAtMs === undefined ? nothing : html`<small>${agoText(latestMoment.atMs - shownMoment.atMs)}</small>`;
   return html`
     <section class="chart">
-      <h2>Calls a second ${when}</h2>
-      <p><b>${countText(shown.callsPerSecond)}</b> ${unfinishedText(shown)}</p>
-      ${plot(view, [{ of: (moment) => moment.callsPerSecond, kind: 'calls filled' }], { least: 1, text: countText })}
+      <h2>Calls a second ${ageLabel}</h2>
+      <p><b>${countText(shownMoment.callsPerSecond)}</b> ${unfinishedCallsText(shownMoment)}</p>
+      ${plot(chartView, [{ of: (moment) => moment.callsPerSecond, kind: 'calls filled' }], { least: 1, text: countText })}
     </section>
     <section class="chart">
-      <h2>Failed ${when}</h2>
-      <p><b class=${shown.faultShare > 0 ? 'bad' : ''}>${shareText(shown.failedShare)}</b></p>
+      <h2>Failed ${ageLabel}</h2>
+      <p><b class=${shownMoment.faultShare > 0 ? 'bad' : ''}>${shareText(shownMoment.failedShare)}</b></p>
       ${plot(
-        view,
+        chartView,
         [
           { of: (moment) => moment.failedShare, kind: 'errors' },
           { of: (moment) => moment.faultShare, kind: 'failures filled' },
@@ -40,14 +47,14 @@ export function charts(history, pointedAtMs, point) {
       )}
     </section>
     <section class="chart">
-      <h2>Time taken ${when}</h2>
+      <h2>Time taken ${ageLabel}</h2>
       ${
-        shown.callsPerSecond === 0
-          ? html`<p>${unfinishedText(shown) === '' ? 'no calls' : 'no call has ended lately'}</p>`
-          : html`<p><b>${msText(shown.p50Ms)}</b> <span class="calls">p50</span> <b>${msText(shown.p99Ms)}</b> <span class="slow">p99</span></p>`
+        shownMoment.callsPerSecond === 0
+          ? html`<p>${unfinishedCallsText(shownMoment) === '' ? 'no calls' : 'no call has ended recently'}</p>`
+          : html`<p><b>${msText(shownMoment.p50Ms)}</b> <span class="calls">p50</span> <b>${msText(shownMoment.p99Ms)}</b> <span class="slow">p99</span></p>`
       }
       ${plot(
-        view,
+        chartView,
         [
           { of: (moment) => moment.p99Ms, kind: 'slow' },
           { of: (moment) => moment.p50Ms, kind: 'calls' },
@@ -58,7 +65,7 @@ export function charts(history, pointedAtMs, point) {
 }
 
 /** @param {Moment} moment */
-function unfinishedText({ inFlight, waitingCalls }) {
+function unfinishedCallsText({ inFlight, waitingCalls }) {
   return [
     ...(inFlight > 0 ? [`${inFlight.toLocaleString('en')} in flight`] : []),
     ...(waitingCalls > 0 ? [waitingText(waitingCalls)] : []),
@@ -75,32 +82,32 @@ function unfinishedText({ inFlight, waitingCalls }) {
  * that the top of the y axis may have
  */
 function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text }) {
-  const peak = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment))));
-  const top = roundUpToNiceNumber(Math.max(least, peak));
-  const xOf = (/** @type {Moment} */ { atMs }) => WIDTH - ((nowMs - atMs) / HISTORY_MS) * WIDTH;
-  const yOf = (/** @type {number} */ value) => HEIGHT - (value / top) * HEIGHT;
+  const peakValue = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment))));
+  const axisMax = roundUpToNiceNumber(Math.max(least, peakValue));
+  const xOf = (/** @type {Moment} */ { atMs }) => CHART_WIDTH - ((nowMs - atMs) / HISTORY_MS) * CHART_WIDTH;
+  const yOf = (/** @type {number} */ value) => CHART_HEIGHT - (value / axisMax) * CHART_HEIGHT;
   const onMove = (/** @type {PointerEvent} */ event) => {
     const { left, width } = /** @type {SVGElement} */ (event.currentTarget).getBoundingClientRect();
     point(nowMs - HISTORY_MS * (1 - (event.clientX - left) / width));
   };
   const paths = lines.map(({ of, kind }) => {
-    const line = history
+    const linePath = history
       .map(
         (moment, i) =>
-          `${isGap(history[i - 1], moment) ? 'M' : 'L'}${xOf(moment).toFixed(1)} ${yOf(of(moment)).toFixed(1)}`,
+          `${isTimeGap(history[i - 1], moment) ? 'M' : 'L'}${xOf(moment).toFixed(1)} ${yOf(of(moment)).toFixed(1)}`,
       )
       .join('');
-    const first = history[0];
-    const area =
-      kind.includes('filled') && first
-        ? svg`<path class="area ${kind}" d=${`${line.replaceAll('M', 'L').replace('L', 'M')}V${HEIGHT}H${xOf(first)}Z`}></path>`
+    const firstMoment = history[0];
+    const filledArea =
+      kind.includes('filled') && firstMoment
+        ? svg`<path class="area ${kind}" d=${`${linePath.replaceAll('M', 'L').replace('L', 'M')}V${CHART_HEIGHT}H${xOf(firstMoment)}Z`}></path>`
         : nothing;
-    return svg`${area}<path class="line ${kind}" d=${line}></path>`;
+    return svg`${filledArea}<path class="line ${kind}" d=${linePath}></path>`;
   });
-  const cursor = isPointed ? svg`<path class="cursor" d=${`M${xOf(shown)} 0V${HEIGHT}`}></path>` : nothing;
-  return html`<div class="plot" aria-hidden="true">${peak === 0 ? nothing : html`<small>peak ${text(peak)}</small>`}
-    <svg viewBox="0 0 ${WIDTH} ${HEIGHT}" preserveAspectRatio="none" @pointermove=${onMove} @pointerleave=${() => point(undefined)}>
-      ${peak === 0 ? nothing : paths}${cursor}
+  const cursor = isPointed ? svg`<path class="cursor" d=${`M${xOf(shown)} 0V${CHART_HEIGHT}`}></path>` : nothing;
+  return html`<div class="plot" aria-hidden="true">${peakValue === 0 ? nothing : html`<small>peak ${text(peakValue)}</small>`}
+    <svg viewBox="0 0 ${CHART_WIDTH} ${CHART_HEIGHT}" preserveAspectRatio="none" @pointermove=${onMove} @pointerleave=${() => point(undefined)}>
+      ${peakValue === 0 ? nothing : paths}${cursor}
     </svg></div>`;
 }
 
@@ -110,7 +117,7 @@ function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text 
  * @param {Moment | undefined} before
  * @param {Moment} after
  */
-function isGap(before, after) {
+function isTimeGap(before, after) {
   return before === undefined || after.atMs - before.atMs > 5_000;
 }
 
@@ -120,10 +127,10 @@ function isGap(before, after) {
  * @param {number} value
  */
 function roundUpToNiceNumber(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * /** @type {number} */ ([1, 2, 5, 10].find((step) => step * power >= value * 0.999));
+  const powerOfTen = 10 ** Math.floor(Math.log10(value));
+  return powerOfTen * /** @type {number} */ ([1, 2, 5, 10].find((step) => step * powerOfTen >= value * 0.999));
 }
 
 export const HISTORY_MS = 120_000;
-const WIDTH = 240;
-const HEIGHT = 48;
+const CHART_WIDTH = 240;
+const CHART_HEIGHT = 48;

@@ -42,13 +42,13 @@ export function bytesText(bytes) {
 
 /** @param {number} ms */
 export function durationText(ms) {
-  const [size, unit] = /** @type {const} */ ([
+  const [unitMs, unit] = /** @type {const} */ ([
     [86_400_000, 'd'],
     [3_600_000, 'h'],
     [60_000, 'min'],
     [1_000, 's'],
   ]).find(([size]) => ms >= 2 * size) ?? [1_000, 's'];
-  return `${Math.round(ms / size)}\u00a0${unit}`;
+  return `${Math.round(ms / unitMs)}\u00a0${unit}`;
 }
 
 /** @param {number} ms */

@@ -36,8 +36,8 @@ export class FlowCanvas {
   /** @type {ReadonlyMap<string, Line>} */
   #lines = new Map();
   /** @type {string | undefined} */
-  #highlighted;
-  #frame = 0;
+  #highlightedId;
+  #animationFrameId = 0;
   #drawnAt = 0;
   #linesDrawnAt = 0;
   #areLinesDone = false;
@@ -45,13 +45,13 @@ export class FlowCanvas {
 
   /** @param {HTMLElement} element contains two canvases, one for the lines and one for the dots */
   constructor(element) {
-    const [lines, dots] = [...element.querySelectorAll('canvas')].map((canvas) => canvas.getContext('2d'));
-    if (!lines || !dots) throw new Error('this browser cannot draw');
+    const [lineContext, dotContext] = [...element.querySelectorAll('canvas')].map((canvas) => canvas.getContext('2d'));
+    if (!lineContext || !dotContext) throw new Error('this browser cannot draw');
     this.element = element;
-    this.#lineContext = lines;
-    this.#dotContext = dots;
-    for (const query of [this.#reducedMotionQuery, matchMedia('(prefers-color-scheme: dark)')])
-      query.addEventListener('change', () => this.#redraw());
+    this.#lineContext = lineContext;
+    this.#dotContext = dotContext;
+    for (const mediaQuery of [this.#reducedMotionQuery, matchMedia('(prefers-color-scheme: dark)')])
+      mediaQuery.addEventListener('change', () => this.#redraw());
   }
 
   /**
@@ -59,15 +59,17 @@ export class FlowCanvas {
    * @param {{ width: number, height: number }} size
    */
   show(routes, size) {
-    for (const { canvas } of [this.#lineContext, this.#dotContext]) resize(canvas, size);
-    const before = this.#lines;
+    for (const { canvas } of [this.#lineContext, this.#dotContext]) resizeCanvas(canvas, size);
+    const previousLines = this.#lines;
     this.#lines = new Map(
       routes.map((route) => {
         const key = `${route.from}\n${route.to}`;
-        const known = before.get(key) ?? { thickness: 0, dueMs: 1_000 * Math.random(), dots: [] };
+        const lineState = previousLines.get(key) ?? { thickness: 0, dueMs: 1_000 * Math.random(), dots: [] };
         const points =
-          'points' in known && known.points.length === route.points.length ? known.points : route.points.slice();
-        return [key, { ...known, route, points }];
+          'points' in lineState && lineState.points.length === route.points.length
+            ? lineState.points
+            : route.points.slice();
+        return [key, { ...lineState, route, points }];
       }),
     );
     this.#redraw();
@@ -80,18 +82,18 @@ export class FlowCanvas {
    */
   highlight(id) {
     const hasLines = [...this.#lines.values()].some(({ route }) => route.from === id || route.to === id);
-    this.#highlighted = hasLines ? id : undefined;
+    this.#highlightedId = hasLines ? id : undefined;
     this.#redraw();
   }
 
   #redraw() {
     this.#areLinesDone = false;
-    if (this.#frame === 0) this.#frame = requestAnimationFrame((now) => this.#draw(now));
+    if (this.#animationFrameId === 0) this.#animationFrameId = requestAnimationFrame((now) => this.#draw(now));
   }
 
   /** @param {number} now */
   #draw(now) {
-    this.#frame = 0;
+    this.#animationFrameId = 0;
     const isMotionReduced = this.#reducedMotionQuery.matches;
     if (!this.#areLinesDone && (isMotionReduced || now - this.#linesDrawnAt > LINE_REDRAW_INTERVAL_MS)) {
       const elapsedMs = isMotionReduced ? Number.POSITIVE_INFINITY : now - this.#linesDrawnAt;
@@ -100,18 +102,18 @@ export class FlowCanvas {
     }
     this.#drawDots(isMotionReduced ? undefined : Math.min(now - this.#drawnAt, 100));
     this.#drawnAt = now;
-    const isBusy = !isMotionReduced && this.#lines.size > 0;
-    if (isBusy || !this.#areLinesDone) this.#frame = requestAnimationFrame((next) => this.#draw(next));
+    const isAnimating = !isMotionReduced && this.#lines.size > 0;
+    if (isAnimating || !this.#areLinesDone) this.#animationFrameId = requestAnimationFrame((next) => this.#draw(next));
   }
 
   /** @param {number} elapsedMs */
   #drawLines(elapsedMs) {
-    const { calls, failures } = clear(this.#lineContext);
+    const { calls, failures } = clearCanvas(this.#lineContext);
     const context = this.#lineContext;
-    const part = 1 - Math.exp(-elapsedMs / 180);
+    const easingFraction = 1 - Math.exp(-elapsedMs / 180);
     this.#areLinesDone = true;
     for (const line of this.#lines.values()) {
-      if (moveTowardsRoute(line, part)) this.#areLinesDone = false;
+      if (moveTowardsRoute(line, easingFraction)) this.#areLinesDone = false;
       const isFailing = line.route.faultShare >= FAILING_SHARE;
       context.globalAlpha = this.#isFaded(line.route) ? 0.06 : isFailing ? 0.45 : 0.2;
       context.strokeStyle = isFailing ? failures : calls;
@@ -124,7 +126,7 @@ export class FlowCanvas {
 
   /** @param {number | undefined} elapsedMs undefined if the user prefers reduced motion */
   #drawDots(elapsedMs) {
-    const { calls, failures } = clear(this.#dotContext);
+    const { calls, failures } = clearCanvas(this.#dotContext);
     if (elapsedMs === undefined) return;
     const context = this.#dotContext;
     for (const line of this.#lines.values()) moveDots(line, elapsedMs);
@@ -142,7 +144,7 @@ export class FlowCanvas {
 
   /** @param {Route} route */
   #isFaded({ from, to }) {
-    return this.#highlighted !== undefined && this.#highlighted !== from && this.#highlighted !== to;
+    return this.#highlightedId !== undefined && this.#highlightedId !== from && this.#highlightedId !== to;
   }
 }
 
@@ -150,7 +152,7 @@ export class FlowCanvas {
  * @param {HTMLCanvasElement} canvas
  * @param {{ width: number, height: number }} size
  */
-function resize(canvas, { width, height }) {
+function resizeCanvas(canvas, { width, height }) {
   const [pixelWidth, pixelHeight] = [Math.round(width * devicePixelRatio), Math.round(height * devicePixelRatio)];
   if (canvas.width === pixelWidth && canvas.height === pixelHeight) return;
   Object.assign(canvas, { width: pixelWidth, height: pixelHeight });
@@ -162,7 +164,7 @@ function resize(canvas, { width, height }) {
  *
  * @param {CanvasRenderingContext2D} context
  */
-function clear(context) {
+function clearCanvas(context) {
   const { canvas } = context;
   const style = getComputedStyle(canvas);
   context.setTransform(devicePixelRatio, 0, 0, devicePixelRatio, 0, 0);
@@ -182,9 +184,9 @@ function moveTowardsRoute(line, part) {
   let distance = Math.abs(route.thickness - line.thickness);
   line.thickness += (route.thickness - line.thickness) * part;
   for (let i = 0; i < points.length; i++) {
-    const missing = (route.points[i] ?? 0) - (points[i] ?? 0);
-    distance = Math.max(distance, Math.abs(missing));
-    points[i] = (points[i] ?? 0) + missing * part;
+    const coordinateDelta = (route.points[i] ?? 0) - (points[i] ?? 0);
+    distance = Math.max(distance, Math.abs(coordinateDelta));
+    points[i] = (points[i] ?? 0) + coordinateDelta * part;
   }
   return distance * (1 - part) > 0.1;
 }
@@ -195,7 +197,7 @@ function moveTowardsRoute(line, part) {
  */
 function moveDots(line, elapsedMs) {
   const { route, dots } = line;
-  for (const dot of dots) dot.at += elapsedMs * SPEED;
+  for (const dot of dots) dot.at += elapsedMs * DOT_PIXELS_PER_MS;
   for (
     line.dueMs -= elapsedMs;
     line.dueMs <= 0;
@@ -214,19 +216,22 @@ function moveDots(line, elapsedMs) {
  */
 function addDot(context, line, dot) {
   const { points, thickness } = line;
-  const across = dot.side * Math.max(0, thickness / 2 - RADIUS);
-  let left = dot.at;
+  const sideOffset = dot.side * Math.max(0, thickness / 2 - DOT_RADIUS);
+  let distanceLeft = dot.at;
   for (let i = 2; i < points.length; i += 2) {
     const [x, y] = [points[i - 2] ?? 0, points[i - 1] ?? 0];
     const [dx, dy] = [(points[i] ?? 0) - x, (points[i + 1] ?? 0) - y];
-    const length = Math.hypot(dx, dy);
-    if (left <= length && length > 0) {
-      const [centerX, centerY] = [x + (dx * left - dy * across) / length, y + (dy * left + dx * across) / length];
-      context.moveTo(centerX + RADIUS, centerY);
-      context.arc(centerX, centerY, RADIUS, 0, 2 * Math.PI);
+    const segmentLength = Math.hypot(dx, dy);
+    if (distanceLeft <= segmentLength && segmentLength > 0) {
+      const [centerX, centerY] = [
+        x + (dx * distanceLeft - dy * sideOffset) / segmentLength,
+        y + (dy * distanceLeft + dx * sideOffset) / segmentLength,
+      ];
+      context.moveTo(centerX + DOT_RADIUS, centerY);
+      context.arc(centerX, centerY, DOT_RADIUS, 0, 2 * Math.PI);
       return;
     }
-    left -= length;
+    distanceLeft -= segmentLength;
   }
   line.dots = line.dots.filter((other) => other !== dot);
 }
@@ -243,7 +248,7 @@ function dotsPerSecond(calls) {
   return 3 * Math.log1p(Math.min(Math.max(calls, 0), 1e9) / 3);
 }
 
-const RADIUS = 2.1;
+const DOT_RADIUS = 2.1;
 /** The speed of the dots, in pixels per millisecond. */
-const SPEED = 0.15;
+const DOT_PIXELS_PER_MS = 0.15;
 const LINE_REDRAW_INTERVAL_MS = 50;

@@ -13,15 +13,15 @@ import { methodTable } from './tables.js';
  */
 export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
   const node = nodes.find((each) => each.nodeId === nodeId);
-  const labels = new Map(nodes.map((each) => [each.nodeId, each.label]));
-  const link = (/** @type {string} */ other) =>
-    html`<button @click=${() => select(other)}>${labels.get(other) ?? other}</button>`;
+  const labelsByNodeId = new Map(nodes.map((each) => [each.nodeId, each.label]));
+  const nodeLink = (/** @type {string} */ other) =>
+    html`<button @click=${() => select(other)}>${labelsByNodeId.get(other) ?? other}</button>`;
   const label = node?.label ?? nodeId;
-  const close = () => select('');
-  const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && close();
+  const closeDetails = () => select('');
+  const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && closeDetails();
   return html`<aside class="details" aria-label=${`Details of ${label}`} tabindex="-1" @keydown=${onKey}>
-    <header><h2>${label}</h2><button class="close" aria-label="Close" @click=${close}>×</button></header>
-    ${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : content(node, isLarge ? [] : flows, link)}
+    <header><h2>${label}</h2><button class="close" aria-label="Close" @click=${closeDetails}>×</button></header>
+    ${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : detailsContent(node, isLarge ? [] : flows, nodeLink)}
   </aside>`;
 }
 
@@ -30,13 +30,14 @@ export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
  * @param {readonly Flow[]} flows
  * @param {(nodeId: string) => unknown} link a button that shows another node
  */
-function content(node, flows, link) {
+function detailsContent(node, flows, link) {
   const { address, tags, seenMsAgo, phi, process, nodeId } = node;
-  const heard = seenMsAgo === undefined ? 'never' : seenMsAgo === 0 ? 'it is the one that looks' : agoText(seenMsAgo);
+  const lastHeardText =
+    seenMsAgo === undefined ? 'never' : seenMsAgo === 0 ? 'it is the one that looks' : agoText(seenMsAgo);
   /** @type {readonly (readonly [string, unknown])[]} */
-  const facts = [
+  const detailRows = [
     ['Address', address],
-    ['Last heard', phi === undefined ? heard : `${heard}, phi ${phi}`],
+    ['Last heard', phi === undefined ? lastHeardText : `${lastHeardText}, phi ${phi}`],
     ...(process === undefined
       ? []
       : /** @type {const} */ ([
@@ -47,8 +48,8 @@ function content(node, flows, link) {
           ['Process', `${process.pid}, Node.js ${process.nodeVersion}`],
         ])),
   ];
-  const incoming = flows.filter(({ to }) => to === nodeId);
-  const outgoing = flows.filter(({ from }) => from === nodeId);
+  const incomingFlows = flows.filter(({ to }) => to === nodeId);
+  const outgoingFlows = flows.filter(({ from }) => from === nodeId);
   return html`
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
     ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}, because it failed, delayed or refused calls.</p>` : nothing}
@@ -56,15 +57,15 @@ function content(node, flows, link) {
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
     ${servedText(node) ? html`<p class="serves">Serves ${servedText(node)}</p>` : nothing}
     ${isSidecar(node) ? html`<h3>Its sidecar, rpcnet expose</h3>` : nothing}
-    <dl>${facts.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
+    <dl>${detailRows.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
     ${callList(
       'Called by',
-      incoming.map((flow) => ({ ...flow, other: flow.from })),
+      incomingFlows.map((flow) => ({ ...flow, other: flow.from })),
       link,
     )}
     ${callList(
       'Calls',
-      outgoing.map((flow) => ({ ...flow, other: flow.to })),
+      outgoingFlows.map((flow) => ({ ...flow, other: flow.to })),
       link,
     )}
     <h3>Methods</h3>${methodTable(node.methods)}`;
@@ -77,8 +78,8 @@ function content(node, flows, link) {
  */
 function callList(title, flows, link) {
   if (flows.length === 0) return nothing;
-  const sorted = [...flows].sort((a, b) => b.callsPerSecond - a.callsPerSecond);
-  return html`<h3>${title}</h3><ul>${sorted.map(
+  const sortedFlows = [...flows].sort((a, b) => b.callsPerSecond - a.callsPerSecond);
+  return html`<h3>${title}</h3><ul>${sortedFlows.map(
     ({ other, failedShare, faultShare, ...calls }) => html`<li>
       ${other === '' ? 'Clients' : link(other)}
       <span>${callsText(calls)}${failedShare > 0 ? html`, <span class=${faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)} failed</span>` : nothing}</span>

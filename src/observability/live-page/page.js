@@ -23,70 +23,71 @@ let connectionProblem = '';
 let needsToken = false;
 // The token is in the URL's fragment, which browsers do not send to the server. The fragment is
 // removed at once, so that the token does not stay in the browser's history.
-let token = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
-if (token !== '') history.replaceState(null, '', location.pathname);
+let accessToken = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
+if (accessToken !== '') history.replaceState(null, '', location.pathname);
 /** @type {readonly Moment[]} */
-let moments = [];
+let chartHistory = [];
 /** @type {number | undefined} */
 let pointedAtMs;
-let selected = '';
-let query = '';
-const picture = new Picture(select);
+let selectedNodeId = '';
+let searchQuery = '';
+const picture = new Picture(selectNode);
 
 void followOverviews({
-  token: () => token,
+  token: () => accessToken,
   onMessage(message) {
     if ('problem' in message) connectionProblem = message.problem;
     else {
       connectionProblem = '';
       overview = message;
-      moments = [...moments, { ...message.total, waitingCalls: message.waitingCalls, atMs: message.atMs }].filter(
-        ({ atMs }) => atMs > message.atMs - HISTORY_MS,
-      );
+      chartHistory = [
+        ...chartHistory,
+        { ...message.total, waitingCalls: message.waitingCalls, atMs: message.atMs },
+      ].filter(({ atMs }) => atMs > message.atMs - HISTORY_MS);
       picture.update(message);
     }
     needsToken = false;
-    show();
+    renderPage();
   },
   onError({ status, text }) {
     connectionProblem = text || 'The connection is lost.';
     needsToken = status === 401;
-    show();
+    renderPage();
   },
 });
-addEventListener('resize', show);
+addEventListener('resize', renderPage);
 
-function show() {
-  render(needsToken ? tokenForm() : overview === undefined ? startScreen() : page(overview), document.body);
-  const element = /** @type {HTMLElement | null} */ (document.querySelector('.picture'));
-  if (element !== null && picture.draw(element)) show();
+function renderPage() {
+  render(needsToken ? tokenForm() : overview === undefined ? startScreen() : pageTemplate(overview), document.body);
+  const pictureElement = /** @type {HTMLElement | null} */ (document.querySelector('.picture'));
+  if (pictureElement !== null && picture.draw(pictureElement)) renderPage();
 }
 
 /** @param {string} nodeId the node whose details are shown; empty for none */
-function select(nodeId) {
-  const before = selected;
-  selected = nodeId;
-  show();
-  const target =
+function selectNode(nodeId) {
+  const previousNodeId = selectedNodeId;
+  selectedNodeId = nodeId;
+  renderPage();
+  const focusTarget =
     nodeId === ''
-      ? [...document.querySelectorAll('th button')].find((button) => button.getAttribute('value') === before)
+      ? [...document.querySelectorAll('th button')].find((button) => button.getAttribute('value') === previousNodeId)
       : document.querySelector('.details');
-  /** @type {HTMLElement | undefined | null} */ (target)?.focus({ preventScroll: true });
+  /** @type {HTMLElement | undefined | null} */ (focusTarget)?.focus({ preventScroll: true });
 }
 
 /** @param {Overview} now */
-function page(now) {
+function pageTemplate(now) {
   const { nodes, services, methods, events, seenBy } = now;
   const { state, text } = summaryOf(now);
   document.title =
     connectionProblem !== '' ? 'Not connected – RpcNet' : state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
-  const point = (/** @type {number | undefined} */ atMs) => {
+  const pointAtTime = (/** @type {number | undefined} */ atMs) => {
     pointedAtMs = atMs;
-    show();
+    renderPage();
   };
-  const search = (/** @type {string} */ part) => {
-    query = part;
-    show();
+  const setSearchQuery = (/** @type {string} */ part) => {
+    searchQuery = part;
+    renderPage();
   };
   return html`
     <header class="top">
@@ -99,20 +100,20 @@ function page(now) {
       <div class="now"><section class="who">
         <h2>Who calls whom</h2>
         <p class="legend"><i class="thin"></i><i class="thick"></i> more calls <i class="failing"></i> failing <i class="busy"></i> busy</p>
-        ${picture.template(selected)}
+        ${picture.template(selectedNodeId)}
         ${hintFor(now)}
       </section>
       <div class="side">
-        ${charts(moments, pointedAtMs, point)}
+        ${charts(chartHistory, pointedAtMs, pointAtTime)}
         <section class="events">
           <h2>What happened</h2>
           ${events.length === 0 ? html`<p class="hint">Nodes that join, fail or leave appear here.</p>` : html`<ol>${events.toReversed().map(eventItem)}</ol>`}
         </section>
       </div></div>
       <div class="tables"><section><h2>Methods</h2>${methodTable(methods)}</section>
-      <section><h2>Nodes</h2>${nodeTable(nodes, { query, search, select })}</section></div>
+      <section><h2>Nodes</h2>${nodeTable(nodes, { query: searchQuery, search: setSearchQuery, select: selectNode })}</section></div>
     </main>
-    ${selected === '' ? nothing : nodeDetails(now, selected, select)}`;
+    ${selectedNodeId === '' ? nothing : nodeDetails(now, selectedNodeId, selectNode)}`;
 }
 
 /** @param {Overview['events'][number]} event */
@@ -127,18 +128,19 @@ function eventItem({ atMs, kind, text }) {
  */
 function summaryOf({ nodes, hasQuorum, seenBy }) {
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
-  const inState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
-  const problemStates = ['failing', 'failed', 'suspect', 'sick'].filter((state) => inState(state).length > 0);
+  const nodesInState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
+  const problemStates = ['failing', 'failed', 'suspect', 'sick'].filter((state) => nodesInState(state).length > 0);
   if (problemStates.length > 0)
     return {
       state: problemStates[0],
-      text: problemStates.map((state) => problemText(inState(state), state)).join(', '),
+      text: problemStates.map((state) => problemText(nodesInState(state), state)).join(', '),
     };
-  const affected = inState('affected');
-  if (affected.length > 0) return { state: 'affected', text: `${problemText(affected, 'affected')} by failed calls` };
-  const alive = nodes.filter(({ state }) => state === 'alive');
+  const affectedNodes = nodesInState('affected');
+  if (affectedNodes.length > 0)
+    return { state: 'affected', text: `${problemText(affectedNodes, 'affected')} by failed calls` };
+  const aliveNodes = nodes.filter(({ state }) => state === 'alive');
   if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
-  return { state: 'alive', text: alive.length === 1 ? '1 node, alive' : `${alive.length} nodes, all alive` };
+  return { state: 'alive', text: aliveNodes.length === 1 ? '1 node, alive' : `${aliveNodes.length} nodes, all alive` };
 }
 
 /**
@@ -146,20 +148,20 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
  * @param {string} state the state that they share
  */
 function problemText(nodes, state) {
-  const workers = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
-  const who =
+  const workersNoun = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
+  const subjectText =
     nodes.length === 1
       ? nodes[0]?.label
-      : `${nodes.length} ${state === 'sick' || state === 'failing' ? workers : 'nodes'}`;
-  return `${who} ${state === 'sick' ? [...new Set(nodes.map(workerProblemOf))].sort().join(' or ') : state}`;
+      : `${nodes.length} ${state === 'sick' || state === 'failing' ? workersNoun : 'nodes'}`;
+  return `${subjectText} ${state === 'sick' ? [...new Set(nodes.map(workerProblemOf))].sort().join(' or ') : state}`;
 }
 
 /** @param {Overview} overview */
 function hintFor({ flows, seenBy, nodes, waitingCalls }) {
   if (flows.length > 0) return nothing;
   if (waitingCalls > 0) return html`<p class="hint">${waitingText(waitingCalls)} for a worker or a key.</p>`;
-  const alone = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
-  return html`<p class="hint">No calls right now.${alone}</p>`;
+  const loneNodeHint = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
+  return html`<p class="hint">No calls right now.${loneNodeHint}</p>`;
 }
 
 function startScreen() {
@@ -167,11 +169,11 @@ function startScreen() {
 }
 
 function tokenForm() {
-  const submit = (/** @type {SubmitEvent} */ event) => {
+  const submitToken = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    token = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get('token'));
+    accessToken = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get('token'));
   };
-  return html`<form class="start" @submit=${submit}>
+  return html`<form class="start" @submit=${submitToken}>
     <label>Token of this page <input name="token" type="password" autocomplete="off" required autofocus /></label><button>Open</button>
   </form>`;
 }

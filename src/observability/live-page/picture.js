@@ -27,11 +27,11 @@ export class Picture {
   #arrangement;
   /** @type {readonly Route[]} */
   #routes = [];
-  #select;
+  #selectNode;
 
   /** @param {(nodeId: string) => void} select called when a node is clicked */
   constructor(select) {
-    this.#select = select;
+    this.#selectNode = select;
   }
 
   /**
@@ -42,10 +42,10 @@ export class Picture {
   update(overview) {
     const { nodes, isLarge, outside } = overview;
     const flows = overview.groupFlows ?? overview.flows;
-    const sorted = [...nodes].sort((a, b) => compare(a.group, b.group) || compare(a.label, b.label));
-    const groups = new Map(isLarge ? [] : nodes.map(({ nodeId, group }) => [nodeId, group]));
-    this.#overview = { nodes: sorted, flows, isLarge, outside };
-    this.#relations.record(flows.map(({ from, to }) => [groups.get(from) ?? from, groups.get(to) ?? to]));
+    const sortedNodes = [...nodes].sort((a, b) => compareNames(a.group, b.group) || compareNames(a.label, b.label));
+    const groupByNodeId = new Map(isLarge ? [] : nodes.map(({ nodeId, group }) => [nodeId, group]));
+    this.#overview = { nodes: sortedNodes, flows, isLarge, outside };
+    this.#relations.record(flows.map(({ from, to }) => [groupByNodeId.get(from) ?? from, groupByNodeId.get(to) ?? to]));
     this.#maxCalls = Math.max(maxCallsAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
@@ -53,37 +53,37 @@ export class Picture {
   template(selected) {
     const { nodes, isLarge, flows, outside } = this.#overview;
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
-    const lowest = Math.min(...[...places.values()].map((place) => place.height), 60);
-    const thicknessOfOne = Math.min(MAX_THICKNESS_PER_CALL, (0.65 * lowest) / this.#maxCalls);
+    const minBoxHeight = Math.min(...[...places.values()].map((place) => place.height), 60);
+    const thicknessOfOne = Math.min(MAX_THICKNESS_PER_CALL, (0.65 * minBoxHeight) / this.#maxCalls);
     this.#routes = routesOf(flows, /** @type {Arrangement} */ (this.#arrangement), thicknessOfOne);
-    const byId = new Map(nodes.map((node) => [node.nodeId, node]));
+    const nodesById = new Map(nodes.map((node) => [node.nodeId, node]));
     const boxes = [...places].map(([id, place]) => {
-      const node = byId.get(id);
+      const node = nodesById.get(id);
       const isSelected = node !== undefined && id === selected;
-      const content =
-        id === OUTSIDE
-          ? clients(flows, outside)
+      const boxContent =
+        id === OUTSIDE_BOX_ID
+          ? clientsBox(flows, outside)
           : isLarge
-            ? this.#cells(nodes.filter(({ group }) => group === id))
+            ? this.#nodeCells(nodes.filter(({ group }) => group === id))
             : node && nodeBox(node);
-      const kind =
-        id === OUTSIDE
+      const boxClass =
+        id === OUTSIDE_BOX_ID
           ? 'outside'
           : isLarge
             ? 'role-box'
             : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
-      const busy = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
-      const point = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
-      return html`<div class="box ${kind} ${sizeOf(place)}" .style=${`${styleOf(place)}; --busy: ${Math.round(100 * busy)}%`} @pointerenter=${point(id)} @pointerleave=${point(undefined)}
-        @click=${() => node && this.#select(id)}>${content}</div>`;
+      const busyShare = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
+      const highlightHandler = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
+      return html`<div class="box ${boxClass} ${sizeClassesOf(place)}" .style=${`${placementStyleOf(place)}; --busy: ${Math.round(100 * busyShare)}%`} @pointerenter=${highlightHandler(id)} @pointerleave=${highlightHandler(undefined)}
+        @click=${() => node && this.#selectNode(id)}>${boxContent}</div>`;
     });
     const hasRoles = labels.some(({ role }) => role !== 'nodes');
-    const titles = (hasRoles ? labels : []).map((label) => {
-      const count = isLarge ? ` · ${nodes.filter(({ group }) => group === label.role).length}` : '';
-      return html`<span class="role" .style=${styleOf({ ...label, height: 24 })}>${label.role}${count}</span>`;
+    const groupTitles = (hasRoles ? labels : []).map((label) => {
+      const countSuffix = isLarge ? ` · ${nodes.filter(({ group }) => group === label.role).length}` : '';
+      return html`<span class="role" .style=${placementStyleOf({ ...label, height: 24 })}>${label.role}${countSuffix}</span>`;
     });
     return html`<div class="picture" aria-hidden="true">
-      <div .style=${`width: ${Math.floor(width)}px; height: ${height}px`}><canvas></canvas><canvas></canvas>${titles}${boxes}</div>
+      <div .style=${`width: ${Math.floor(width)}px; height: ${height}px`}><canvas></canvas><canvas></canvas>${groupTitles}${boxes}</div>
     </div>`;
   }
 
@@ -109,14 +109,21 @@ export class Picture {
   #arrange(nodes, isLarge) {
     const relations = this.#relations.confirmed();
     const hasCallers = this.#overview.outside.callers > 0;
-    const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE);
+    const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE_BOX_ID);
     /** @type {Box[]} */
-    const outside = hasClients
-      ? [{ id: OUTSIDE, role: OUTSIDE, width: hasCallers ? 136 : 104, height: () => (hasCallers ? 92 : 56) }]
+    const outsideBoxes = hasClients
+      ? [
+          {
+            id: OUTSIDE_BOX_ID,
+            role: OUTSIDE_BOX_ID,
+            width: hasCallers ? 136 : 104,
+            height: () => (hasCallers ? 92 : 56),
+          },
+        ]
       : [];
     /** @type {Arrangement | undefined} */
     let arrangement;
-    for (const { height, gap, cell } of isLarge ? CELLS : SIZES) {
+    for (const { height, gap, cell } of isLarge ? CELL_SIZES : NODE_BOX_SIZES) {
       this.#cellSize = cell;
       const boxes = isLarge
         ? roleBoxes(nodes, cell)
@@ -127,7 +134,7 @@ export class Picture {
             height: () =>
               (node.modelServer || servedText(node)) && height >= 40 ? height + SERVICES_LINE_HEIGHT : height,
           }));
-      arrangement = arrange([...outside, ...boxes], relations, { width: this.#width || 800, gap });
+      arrangement = arrange([...outsideBoxes, ...boxes], relations, { width: this.#width || 800, gap });
       if (arrangement.height <= (isLarge ? 0.8 : 1) * PREFERRED_MAX_HEIGHT) break;
     }
     this.#arrangement = /** @type {Arrangement} */ (arrangement);
@@ -135,14 +142,14 @@ export class Picture {
   }
 
   /** @param {readonly NodeOverview[]} nodes the nodes of one group */
-  #cells(nodes) {
+  #nodeCells(nodes) {
     const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond;
-    const most = Math.max(...nodes.map(rateOf), 0.1);
-    const calls = nodes.reduce((sum, node) => sum + rateOf(node), 0);
-    return html`<p>${countText(calls)}/s</p>
+    const maxCallRate = Math.max(...nodes.map(rateOf), 0.1);
+    const totalCallRate = nodes.reduce((sum, node) => sum + rateOf(node), 0);
+    return html`<p>${countText(totalCallRate)}/s</p>
       <div class="cells" .style=${`--cell: ${this.#cellSize}px`}>${nodes.map((node) => {
-        const level = Math.ceil((3 * rateOf(node)) / most);
-        return html`<i class="${stateOf(node)} level-${level}" title=${titleOf(node)} @click=${() => this.#select(node.nodeId)}></i>`;
+        const activityLevel = Math.ceil((3 * rateOf(node)) / maxCallRate);
+        return html`<i class="${stateOf(node)} level-${activityLevel}" title=${titleOf(node)} @click=${() => this.#selectNode(node.nodeId)}></i>`;
       })}</div>`;
   }
 }
@@ -151,20 +158,22 @@ export class Picture {
  * @param {readonly Calls[]} flows
  * @param {Overview['outside']} outside
  */
-function clients(flows, { callers, waitingCalls }) {
-  const own = flows.filter(({ from }) => from === OUTSIDE);
-  const callsPerSecond = own.reduce((sum, flow) => sum + flow.callsPerSecond, 0);
-  const inFlight = own.reduce((sum, flow) => sum + flow.inFlight, 0);
-  const count = callers > 0 ? html`<p>${callers} outside ${callers === 1 ? 'caller' : 'callers'}</p>` : nothing;
-  const waiting = waitingCalls > 0 ? html`<p class="warn">${waitingText(waitingCalls)}</p>` : nothing;
-  return html`<b>Clients</b>${count}<p>${callsText({ callsPerSecond, inFlight })}</p>${waiting}`;
+function clientsBox(flows, { callers, waitingCalls }) {
+  const outsideFlows = flows.filter(({ from }) => from === OUTSIDE_BOX_ID);
+  const callsPerSecond = outsideFlows.reduce((sum, flow) => sum + flow.callsPerSecond, 0);
+  const inFlight = outsideFlows.reduce((sum, flow) => sum + flow.inFlight, 0);
+  const callerCountLine =
+    callers > 0 ? html`<p>${callers} outside ${callers === 1 ? 'caller' : 'callers'}</p>` : nothing;
+  const waitingLine = waitingCalls > 0 ? html`<p class="warn">${waitingText(waitingCalls)}</p>` : nothing;
+  return html`<b>Clients</b>${callerCountLine}<p>${callsText({ callsPerSecond, inFlight })}</p>${waitingLine}`;
 }
 
 /** @param {NodeOverview} node */
 function nodeBox(node) {
   const state = stateOf(node);
-  const served = node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
-  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${served}<p>${state === 'alive' || state === 'affected' ? nodeStatistics(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+  const servedLabel =
+    node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
+  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${servedLabel}<p>${state === 'alive' || state === 'affected' ? nodeStatistics(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
 }
 
 /**
@@ -175,8 +184,8 @@ function nodeBox(node) {
  */
 function cutInMiddle(name) {
   const characters = [...name];
-  const end = characters.splice(-KEPT_SUFFIX_LENGTH);
-  return html`<span class="cut">${characters.join('')}</span><span>${end.join('')}</span>`;
+  const suffixCharacters = characters.splice(-KEPT_SUFFIX_LENGTH);
+  return html`<span class="cut">${characters.join('')}</span><span>${suffixCharacters.join('')}</span>`;
 }
 
 /** @param {NodeOverview} node */
@@ -187,13 +196,13 @@ function titleOf(node) {
 /** @param {NodeOverview} node */
 function nodeStatistics(node) {
   const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare, sent } = node;
-  const calls = callsText(sent ?? node);
+  const callsLabel = callsText(sent ?? node);
   const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
   if (warning === '')
-    return html`<span>${calls}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
+    return html`<span>${callsLabel}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
   // A narrow box cannot fit both the call rate and the warning, so the stylesheet hides the rate
   // there.
-  return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${calls}</span>`}<span class="warn">${warning}</span>`;
+  return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${callsLabel}</span>`}<span class="warn">${warning}</span>`;
 }
 
 /**
@@ -203,20 +212,21 @@ function nodeStatistics(node) {
  */
 function roleBoxes(nodes, cell) {
   return [...new Set(nodes.map(({ group }) => group))].map((role) => {
-    const count = nodes.filter((node) => node.group === role).length;
-    const width = 26 + cell * Math.ceil(Math.max(Math.sqrt(count), 120 / cell));
-    const height = (/** @type {number} */ actual) => 42 + cell * Math.ceil(count / Math.floor((actual - 26) / cell));
-    return { id: role, role, width, height };
+    const nodeCount = nodes.filter((node) => node.group === role).length;
+    const width = 26 + cell * Math.ceil(Math.max(Math.sqrt(nodeCount), 120 / cell));
+    const heightForWidth = (/** @type {number} */ actual) =>
+      42 + cell * Math.ceil(nodeCount / Math.floor((actual - 26) / cell));
+    return { id: role, role, width, height: heightForWidth };
   });
 }
 
 /** @param {Pick<Place, 'x' | 'y' | 'width' | 'height'>} place */
-function styleOf({ x, y, width, height }) {
+function placementStyleOf({ x, y, width, height }) {
   return `left: ${x}px; top: ${y}px; width: ${width}px; height: ${height}px`;
 }
 
 /** @param {Place} place */
-function sizeOf({ width, height }) {
+function sizeClassesOf({ width, height }) {
   return `${height < 24 ? 'tiny' : height < 40 ? 'small' : ''} ${width < 130 ? 'narrow' : ''}`;
 }
 
@@ -224,17 +234,17 @@ function sizeOf({ width, height }) {
  * @param {string} a
  * @param {string} b
  */
-function compare(a, b) {
+function compareNames(a, b) {
   return a.localeCompare(b, 'en', { numeric: true });
 }
 
 /** The id and the role of the box that represents all callers outside the cluster. */
-const OUTSIDE = '';
+const OUTSIDE_BOX_ID = '';
 /**
  * The possible heights of boxes and of the gaps between them, largest first. The diagram uses the
  * first size with which it does not become too tall.
  */
-const SIZES = [
+const NODE_BOX_SIZES = [
   { height: 58, gap: 12, cell: 0 },
   { height: 32, gap: 8, cell: 0 },
   { height: 21, gap: 5, cell: 0 },
@@ -242,7 +252,7 @@ const SIZES = [
 ];
 /** The height of the line with a node's services or models, which only the largest boxes have. */
 const SERVICES_LINE_HEIGHT = 18;
-const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
+const CELL_SIZES = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_PER_CALL = 1.5;
 /**

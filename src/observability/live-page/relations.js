@@ -14,9 +14,9 @@ export class Relations {
    *
    * @type {Map<string, number>}
    */
-  #streaks = new Map();
+  #streakByRelation = new Map();
   /** @type {Map<string, Relation>} */
-  #confirmed = new Map();
+  #confirmedRelations = new Map();
 
   /**
    * Records the relations of a new overview. Members report their own calls, so their relations are
@@ -29,21 +29,24 @@ export class Relations {
     const calledByMembers = new Set(
       [...this.confirmed(), ...relations].flatMap(([from, to]) => (from === '' ? [] : [to])),
     );
-    const before = this.#streaks;
-    this.#streaks = new Map();
+    const previousStreaks = this.#streakByRelation;
+    this.#streakByRelation = new Map();
     for (const relation of relations) {
-      const [from, to] = relation;
+      const [callerRole, calledRole] = relation;
       const key = relation.join('\n');
-      const times = (before.get(key) ?? 0) + 1;
-      this.#streaks.set(key, times);
-      if (from !== '' || times >= (calledByMembers.has(to) ? OVERVIEWS_TO_CONFIRM_WITH_MEMBERS : OVERVIEWS_TO_CONFIRM))
-        this.#confirmed.set(key, relation);
+      const streakLength = (previousStreaks.get(key) ?? 0) + 1;
+      this.#streakByRelation.set(key, streakLength);
+      if (
+        callerRole !== '' ||
+        streakLength >= (calledByMembers.has(calledRole) ? OVERVIEWS_TO_CONFIRM_WITH_MEMBERS : OVERVIEWS_TO_CONFIRM)
+      )
+        this.#confirmedRelations.set(key, relation);
     }
   }
 
   /** @returns {readonly Relation[]} */
   confirmed() {
-    return [...this.#confirmed.values()];
+    return [...this.#confirmedRelations.values()];
   }
 }
 

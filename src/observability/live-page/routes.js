@@ -30,43 +30,47 @@
 export function routesOf(flows, arrangement, thicknessOfOne) {
   const { places } = arrangement;
   const lines = flows.flatMap((flow) => {
-    const [from, to] = [places.get(flow.from), places.get(flow.to)];
-    if (from === undefined || to === undefined) return [];
+    const [fromPlace, toPlace] = [places.get(flow.from), places.get(flow.to)];
+    if (fromPlace === undefined || toPlace === undefined) return [];
     const thickness = Math.max(MIN_THICKNESS, callsOf(flow) * thicknessOfOne);
     return [
       {
         flow,
-        from,
-        to,
+        from: fromPlace,
+        to: toPlace,
         thickness,
-        start: middleOf(from),
-        end: middleOf(to),
+        start: middleYOf(fromPlace),
+        end: middleYOf(toPlace),
         passed: arrangement.columns.map(({ over }) => over),
       },
     ];
   });
   /** @type {Map<string, { other: Place, thickness: number, place: (y: number) => void }[]>} */
-  const sides = new Map();
+  const lineEndsBySide = new Map();
   for (const line of lines) {
     const { flow, from, to, thickness } = line;
-    const isBack = to.column < from.column;
-    add(sides, `${flow.from} ${isBack ? 'left' : 'right'}`, { other: to, thickness, place: (y) => (line.start += y) });
+    const isBackward = to.column < from.column;
+    addToList(lineEndsBySide, `${flow.from} ${isBackward ? 'left' : 'right'}`, {
+      other: to,
+      thickness,
+      place: (y) => (line.start += y),
+    });
     for (let column = Math.min(from.column, to.column) + 1; column < Math.max(from.column, to.column); column++)
-      add(sides, `over ${column}`, {
+      addToList(lineEndsBySide, `over ${column}`, {
         other: from,
         thickness,
         place: (y) => (line.passed[column] = y + (line.passed[column] ?? 0)),
       });
-    add(sides, `${flow.to} ${isBack || to.column === from.column ? 'right' : 'left'}`, {
+    addToList(lineEndsBySide, `${flow.to} ${isBackward || to.column === from.column ? 'right' : 'left'}`, {
       other: from,
       thickness,
       place: (y) => (line.end += y),
     });
   }
-  for (const ends of sides.values()) {
-    ends.sort((a, b) => middleOf(a.other) - middleOf(b.other));
-    let y = -ends.reduce((sum, { thickness }) => sum + thickness, 0) / 2;
-    for (const { thickness, place } of ends) {
+  for (const lineEnds of lineEndsBySide.values()) {
+    lineEnds.sort((a, b) => middleYOf(a.other) - middleYOf(b.other));
+    let y = -lineEnds.reduce((sum, { thickness }) => sum + thickness, 0) / 2;
+    for (const { thickness, place } of lineEnds) {
       place(y + thickness / 2);
       y += thickness;
     }
@@ -92,10 +96,11 @@ export function callsOf({ callsPerSecond, inFlight }) {
  */
 export function maxCallsAtOneSide(flows) {
   /** @type {Map<string, number>} */
-  const sums = new Map();
+  const callsBySide = new Map();
   for (const flow of flows)
-    for (const end of [`${flow.from} out`, `${flow.to} in`]) sums.set(end, (sums.get(end) ?? 0) + callsOf(flow));
-  return Math.max(0, ...sums.values());
+    for (const sideKey of [`${flow.from} out`, `${flow.to} in`])
+      callsBySide.set(sideKey, (callsBySide.get(sideKey) ?? 0) + callsOf(flow));
+  return Math.max(0, ...callsBySide.values());
 }
 
 /**
@@ -110,22 +115,24 @@ function pointsOf({ from, to, start, end, passed }, { columns }) {
   const points = [];
   if (from.column === to.column) {
     const x = from.x + from.width;
-    const bulge = 30 + 0.2 * Math.abs(end - start);
-    addCurve(points, [x, start, x + bulge, start, x + bulge, end, x, end]);
+    const bulgeWidth = 30 + 0.2 * Math.abs(end - start);
+    addCurve(points, [x, start, x + bulgeWidth, start, x + bulgeWidth, end, x, end]);
     return Float32Array.from(points);
   }
-  const step = Math.sign(to.column - from.column);
-  const near = (/** @type {{ left: number, right: number }} */ column) => (step > 0 ? column.left : column.right);
-  const far = (/** @type {{ left: number, right: number }} */ column) => (step > 0 ? column.right : column.left);
-  let [x, y] = [step > 0 ? from.x + from.width : from.x, start];
-  for (let column = from.column + step; column !== to.column; column += step) {
-    const sides = columns[column];
-    const over = passed[column];
-    if (sides === undefined || over === undefined) break;
-    addCurve(points, horizontalCurve([x, y], [near(sides), over]));
-    [x, y] = [far(sides), over];
+  const columnStep = Math.sign(to.column - from.column);
+  const nearEdgeOf = (/** @type {{ left: number, right: number }} */ column) =>
+    columnStep > 0 ? column.left : column.right;
+  const farEdgeOf = (/** @type {{ left: number, right: number }} */ column) =>
+    columnStep > 0 ? column.right : column.left;
+  let [x, y] = [columnStep > 0 ? from.x + from.width : from.x, start];
+  for (let column = from.column + columnStep; column !== to.column; column += columnStep) {
+    const columnEdges = columns[column];
+    const passingY = passed[column];
+    if (columnEdges === undefined || passingY === undefined) break;
+    addCurve(points, horizontalCurve([x, y], [nearEdgeOf(columnEdges), passingY]));
+    [x, y] = [farEdgeOf(columnEdges), passingY];
   }
-  addCurve(points, horizontalCurve([x, y], [step > 0 ? to.x : to.x + to.width, end]));
+  addCurve(points, horizontalCurve([x, y], [columnStep > 0 ? to.x : to.x + to.width, end]));
   return Float32Array.from(points);
 }
 
@@ -136,8 +143,8 @@ function pointsOf({ from, to, start, end, passed }, { columns }) {
  * @param {readonly [number, number]} to
  */
 function horizontalCurve([x, y], [toX, toY]) {
-  const middle = (x + toX) / 2;
-  return [x, y, middle, y, middle, toY, toX, toY];
+  const middleX = (x + toX) / 2;
+  return [x, y, middleX, y, middleX, toY, toX, toY];
 }
 
 /**
@@ -148,15 +155,23 @@ function horizontalCurve([x, y], [toX, toY]) {
  */
 function addCurve(points, [ax = 0, ay = 0, bx = 0, by = 0, cx = 0, cy = 0, dx = 0, dy = 0]) {
   for (let i = 0; i <= CURVE_SEGMENTS; i++) {
-    const t = i / CURVE_SEGMENTS;
-    const u = 1 - t;
-    const [a, b, c, d] = [u ** 3, 3 * u * u * t, 3 * u * t * t, t ** 3];
-    points.push(a * ax + b * bx + c * cx + d * dx, a * ay + b * by + c * cy + d * dy);
+    const progress = i / CURVE_SEGMENTS;
+    const remainder = 1 - progress;
+    const [weightA, weightB, weightC, weightD] = [
+      remainder ** 3,
+      3 * remainder * remainder * progress,
+      3 * remainder * progress * progress,
+      progress ** 3,
+    ];
+    points.push(
+      weightA * ax + weightB * bx + weightC * cx + weightD * dx,
+      weightA * ay + weightB * by + weightC * cy + weightD * dy,
+    );
   }
 }
 
 /** @param {Place} place */
-function middleOf({ y, height }) {
+function middleYOf({ y, height }) {
   return y + height / 2;
 }
 
@@ -166,7 +181,7 @@ function middleOf({ y, height }) {
  * @param {string} key
  * @param {T} item
  */
-function add(lists, key, item) {
+function addToList(lists, key, item) {
   const list = lists.get(key) ?? [];
   lists.set(key, list);
   list.push(item);

@@ -10,16 +10,16 @@ import { html, nothing } from './lit-html.js';
  */
 export function serviceTable(services) {
   if (services.length === 0) return nothing;
-  const rest = services.length - MAX_ROWS;
-  const byNeed = (/** @type {ServiceOverview} */ a, /** @type {ServiceOverview} */ b) =>
+  const hiddenRowCount = services.length - MAX_ROWS;
+  const compareByNeed = (/** @type {ServiceOverview} */ a, /** @type {ServiceOverview} */ b) =>
     b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
-  const shown = rest > 0 ? services.toSorted(byNeed).slice(0, MAX_ROWS) : services;
+  const shownServices = hiddenRowCount > 0 ? services.toSorted(compareByNeed).slice(0, MAX_ROWS) : services;
   const hasModels = services.some(({ isModelRow }) => isModelRow);
-  const failures = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
+  const failureHeaders = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
   return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
-    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th>${hasModels ? failures : nothing}</tr></thead>
-    <tbody>${shown.map((service) => serviceRow(service, hasModels))}</tbody>
-  </table></div>${rest > 0 ? html`<p class="hint">${countText(rest)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
+    <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th>${hasModels ? failureHeaders : nothing}</tr></thead>
+    <tbody>${shownServices.map((service) => serviceRow(service, hasModels))}</tbody>
+  </table></div>${hiddenRowCount > 0 ? html`<p class="hint">${countText(hiddenRowCount)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
 }
 
 /**
@@ -28,13 +28,13 @@ export function serviceTable(services) {
  */
 function serviceRow(service, hasModels) {
   const { name, waitingCalls, longestWaitMs, firstItemP50Ms, firstItemP99Ms, itemsPerSecond } = service;
-  const waits = waitingCalls > 0 ? 'warn' : '';
+  const waitingClass = waitingCalls > 0 ? 'warn' : '';
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
-    <td class="slots">${slots(service)}</td>
+    <td class="slots">${slotUsage(service)}</td>
     <td data-label="Workers">${service.workers.toLocaleString('en')}</td>
-    <td data-label="Waiting" class=${waits}>${waitingCalls.toLocaleString('en')}</td>
-    <td data-label="Longest wait" class=${waits}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
+    <td data-label="Waiting" class=${waitingClass}>${waitingCalls.toLocaleString('en')}</td>
+    <td data-label="Longest wait" class=${waitingClass}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
     <td data-label="First item p50">${firstItemP50Ms === undefined ? '–' : msText(firstItemP50Ms)}</td>
     <td data-label="First item p99">${firstItemP99Ms === undefined ? '–' : msText(firstItemP99Ms)}</td>
     <td data-label="Items/s">${countText(itemsPerSecond)}</td>
@@ -51,7 +51,7 @@ function failedCell(label, share) {
 }
 
 /** @param {ServiceOverview} service */
-function slots({ workers, usedSlots, capacity, waitingCalls }) {
+function slotUsage({ workers, usedSlots, capacity, waitingCalls }) {
   if (capacity === undefined) return html`${usedSlots} <span class="hint">of unlimited</span>`;
   if (capacity === 0)
     return html`<span class=${waitingCalls > 0 ? 'warn' : 'hint'}>${workers === 0 ? 'no worker' : 'no worker is ready'}</span>`;

@@ -12,24 +12,24 @@
  */
 export async function followOverviews({ token, onMessage, onError }) {
   for (;;) {
-    const attempt = new AbortController();
-    let timer = setTimeout(() => attempt.abort(), IDLE_TIMEOUT_MS);
+    const attemptController = new AbortController();
+    let idleTimer = setTimeout(() => attemptController.abort(), IDLE_TIMEOUT_MS);
     try {
       const headers = token() === '' ? undefined : { authorization: `Bearer ${token()}` };
       // The URL is relative, so that the page also works behind a proxy that adds a path prefix.
-      const response = await fetch('api/stream', { signal: attempt.signal, ...(headers && { headers }) });
+      const response = await fetch('api/stream', { signal: attemptController.signal, ...(headers && { headers }) });
       if (response.ok && response.body) {
-        for await (const data of eventsIn(response.body)) {
-          clearTimeout(timer);
-          timer = setTimeout(() => attempt.abort(), IDLE_TIMEOUT_MS);
-          onMessage(JSON.parse(data));
+        for await (const eventData of eventsIn(response.body)) {
+          clearTimeout(idleTimer);
+          idleTimer = setTimeout(() => attemptController.abort(), IDLE_TIMEOUT_MS);
+          onMessage(JSON.parse(eventData));
         }
         onError({ status: 0, text: '' });
       } else onError({ status: response.status, text: await response.text() });
     } catch {
       onError({ status: 0, text: '' });
     }
-    clearTimeout(timer);
+    clearTimeout(idleTimer);
     await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
   }
 }
@@ -43,10 +43,10 @@ export async function followOverviews({ token, onMessage, onError }) {
 async function* eventsIn(body) {
   const reader = body.getReader();
   const decoder = new TextDecoder();
-  let rest = '';
-  for (let part = await reader.read(); !part.done; part = await reader.read()) {
-    const events = (rest + decoder.decode(part.value, { stream: true })).split('\n\n');
-    rest = events.pop() ?? '';
+  let unfinishedEvent = '';
+  for (let readResult = await reader.read(); !readResult.done; readResult = await reader.read()) {
+    const events = (unfinishedEvent + decoder.decode(readResult.value, { stream: true })).split('\n\n');
+    unfinishedEvent = events.pop() ?? '';
     for (const event of events) yield event.replace(/^data: /, '');
   }
 }

@@ -6,13 +6,13 @@ import { isSidecar, stateOf, stateText } from './states.js';
 /** @param {readonly MethodRate[]} methods */
 export function methodTable(methods) {
   if (methods.length === 0) return html`<p class="hint">No call was served in the last seconds.</p>`;
-  const sorted = [...methods].sort((a, b) => a.method.localeCompare(b.method, 'en'));
+  const sortedMethods = [...methods].sort((a, b) => a.method.localeCompare(b.method, 'en'));
   return html`<div class="scroll"><table>
     <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th></tr></thead>
-    <tbody>${sorted.map(
+    <tbody>${sortedMethods.map(
       (rate) => html`<tr>
         <th scope="row">${rate.method}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
-        <td class="extra">${timeOf(rate, rate.p50Ms)}</td><td>${timeOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
+        <td class="extra">${durationTextOf(rate, rate.p50Ms)}</td><td>${durationTextOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
       </tr>`,
     )}</tbody>
   </table></div>`;
@@ -27,27 +27,30 @@ export function methodTable(methods) {
  * options `query` is the text to find in a node's name, services or tags
  */
 export function nodeTable(nodes, { query, search, select }) {
-  const found = nodes.filter(({ nodeId, label, services = [], tags }) =>
+  const matchingNodes = nodes.filter(({ nodeId, label, services = [], tags }) =>
     [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(query),
   );
-  const rank = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
+  const stateRankOf = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
   // The failure share is rounded for sorting, so that the rows do not change places every second.
-  const failures = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare);
-  const sorted = [...found].sort(
-    (a, b) => rank(a) - rank(b) || failures(b) - failures(a) || a.label.localeCompare(b.label, 'en', { numeric: true }),
+  const roundedFailedShare = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare);
+  const sortedNodes = [...matchingNodes].sort(
+    (a, b) =>
+      stateRankOf(a) - stateRankOf(b) ||
+      roundedFailedShare(b) - roundedFailedShare(a) ||
+      a.label.localeCompare(b.label, 'en', { numeric: true }),
   );
-  const field =
+  const searchField =
     nodes.length > MAX_ROWS
       ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${query}
           @input=${(/** @type {InputEvent} */ event) => search(/** @type {HTMLInputElement} */ (event.target).value)} />`
       : nothing;
-  const rest = found.length - MAX_ROWS;
-  return html`${field}<div class="scroll"><table>
+  const hiddenRowCount = matchingNodes.length - MAX_ROWS;
+  return html`${searchField}<div class="scroll"><table>
       <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th class="extra">p99</th><th>In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
-      <tbody>${sorted.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
+      <tbody>${sortedNodes.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
     ${nodes.some(isSidecar) ? html`<p class="hint">For a model server, Busy and Memory are those of its sidecar, rpcnet expose.</p>` : nothing}
-    ${rest > 0 ? html`<p class="hint">${countText(rest)} more. Search to see them.</p>` : nothing}`;
+    ${hiddenRowCount > 0 ? html`<p class="hint">${countText(hiddenRowCount)} more. Search to see them.</p>` : nothing}`;
 }
 
 /**
@@ -60,7 +63,7 @@ function nodeRow(node, select) {
   return html`<tr>
     <th scope="row"><button value=${nodeId} @click=${() => select(nodeId)}>${label}</button>${modelServer ? html`<span class="models">${modelServer.models}</span>` : nothing}</th>
     <td class="state ${stateOf(node)}">${stateText(node)}</td>
-    <td>${countText(callsPerSecond)}</td>${failedCell(node)}<td class="extra">${timeOf(node, node.p99Ms)}</td>
+    <td>${countText(callsPerSecond)}</td>${failedCell(node)}<td class="extra">${durationTextOf(node, node.p99Ms)}</td>
     <td>${inFlight}</td>
     <td class="extra">${process ? shareText(process.busyShare) : '–'}</td>
     <td class="extra">${process ? bytesText(process.memoryBytes) : '–'}</td>
@@ -76,7 +79,7 @@ function failedCell({ callsPerSecond, failedShare, faultShare }) {
  * @param {{ callsPerSecond: number }} rate
  * @param {number} ms
  */
-function timeOf({ callsPerSecond }, ms) {
+function durationTextOf({ callsPerSecond }, ms) {
   return callsPerSecond === 0 ? '–' : msText(ms);
 }
 

@@ -75,6 +75,6 @@ function isLoopback(ip: string): boolean {
 
 /** Compares two strings in constant time, so that response times do not reveal the token. */
 function equalsInConstantTime(one: string, other: string): boolean {
-  const [first, second] = [one, other].map((text) => createHash('sha256').update(text).digest());
-  return timingSafeEqual(first as Buffer, second as Buffer);
+  const [firstDigest, secondDigest] = [one, other].map((text) => createHash('sha256').update(text).digest());
+  return timingSafeEqual(firstDigest as Buffer, secondDigest as Buffer);
 }

@@ -10,7 +10,7 @@ import { bindError } from '../../transports/checked-options.ts';
 import { withDirectServers } from './direct-servers.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
-import { HEADERS, LivePage, pathOf, reply } from './live-page.ts';
+import { LivePage, pathOf, RESPONSE_HEADERS, reply } from './live-page.ts';
 import type { MonitoredServer } from './metrics.ts';
 import { prometheusText } from './prometheus-text.ts';
 import { ScrapeTargets } from './scrape-targets.ts';
@@ -52,9 +52,9 @@ export class AdminPort {
    */
   readonly address: string;
   readonly #server: MonitoredServer;
-  readonly #page: LivePage;
-  readonly #targets: ScrapeTargets;
-  readonly #http: HttpServer;
+  readonly #livePage: LivePage;
+  readonly #scrapeTargets: ScrapeTargets;
+  readonly #httpServer: HttpServer;
   readonly #stopCounting: readonly (() => void)[];
   #cachedMetrics: { readonly bytes: Buffer; readonly until: number } | undefined;
 
@@ -62,9 +62,9 @@ export class AdminPort {
     const { address, port } = http.address() as AddressInfo;
     this.address = formatAddress(address, port);
     this.#server = server;
-    this.#page = new LivePage(sourceOf(server), server.runtime.clock, options);
-    this.#targets = new ScrapeTargets(server, this.address);
-    this.#http = http;
+    this.#livePage = new LivePage(overviewSourceOf(server), server.runtime.clock, options);
+    this.#scrapeTargets = new ScrapeTargets(server, this.address);
+    this.#httpServer = http;
     this.#stopCounting = [server.meter.turnOn(), server.runtime.meter.turnOn()];
     // Prometheus never closes its connection, so open connections must not keep the process alive.
     // Only the listening socket does.
@@ -93,7 +93,7 @@ export class AdminPort {
 
   /** From now on, the port does not keep the process alive. @internal */
   unref(): void {
-    this.#http.unref();
+    this.#httpServer.unref();
   }
 
   /**
@@ -101,11 +101,11 @@ export class AdminPort {
    * itself after it has closed. Idempotent.
    */
   async close(): Promise<void> {
-    for (const stop of this.#stopCounting) stop();
-    const closed = new Deferred<void>();
-    this.#http.close(() => closed.resolve());
-    this.#http.closeAllConnections();
-    await closed.promise;
+    for (const stopCounting of this.#stopCounting) stopCounting();
+    const serverClosed = new Deferred<void>();
+    this.#httpServer.close(() => serverClosed.resolve());
+    this.#httpServer.closeAllConnections();
+    await serverClosed.promise;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -116,12 +116,13 @@ export class AdminPort {
    * Returns the body for `/metrics`. A large body is cached for one second, because it takes long
    * to build and many connections may request it at the same time.
    */
-  #metrics(): Buffer {
+  #metricsBytes(): Buffer {
     const { clock } = this.#server.runtime;
     if (this.#cachedMetrics !== undefined && clock.now() < this.#cachedMetrics.until) return this.#cachedMetrics.bytes;
-    const bytes = Buffer.from(prometheusText(this.#server));
-    this.#cachedMetrics = bytes.length > LARGE_METRICS_BYTES ? { bytes, until: clock.now() + 1_000 } : undefined;
-    return bytes;
+    const metricsBytes = Buffer.from(prometheusText(this.#server));
+    this.#cachedMetrics =
+      metricsBytes.length > LARGE_METRICS_BYTES ? { bytes: metricsBytes, until: clock.now() + 1_000 } : undefined;
+    return metricsBytes;
   }
 
   #respond(request: IncomingMessage, response: ServerResponse): void {
@@ -135,13 +136,13 @@ export class AdminPort {
         return reply(response, notReadyReasons.length === 0 ? 200 : 503, notReadyReasons.join('\n') || 'ready');
       }
       case '/metrics':
-        response.writeHead(200, { ...HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
-        response.end(this.#metrics());
+        response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
+        response.end(this.#metricsBytes());
         return;
       case '/sd':
         return void this.#respondToDiscovery(request, response);
       default:
-        return void this.#page.respond(request, response);
+        return void this.#livePage.respond(request, response);
     }
   }
 
@@ -151,26 +152,26 @@ export class AdminPort {
    * cluster therefore responds with 503 instead of an incomplete list.
    */
   async #respondToDiscovery(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (this.#server.lifecycleNotReadyReasons.length === 0) await this.#targets.refresh();
+    if (this.#server.lifecycleNotReadyReasons.length === 0) await this.#scrapeTargets.refresh();
     const { lifecycleNotReadyReasons } = this.#server;
     if (lifecycleNotReadyReasons.length > 0) {
       // Closing the connection lets the next request reach another node behind the same host name.
       response.setHeader('connection', 'close');
       return reply(response, 503, lifecycleNotReadyReasons.join('\n'));
     }
-    response.writeHead(200, { ...HEADERS, 'content-type': 'application/json' });
-    response.end(JSON.stringify(this.#targets.list(request.headers.host)));
+    response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'application/json' });
+    response.end(JSON.stringify(this.#scrapeTargets.list(request.headers.host)));
   }
 }
 
 async function listen(address: string, exclusive: boolean): Promise<HttpServer> {
   const { host, port } = parseAddress(address) as HostPort;
-  const http = createHttpServer();
+  const httpServer = createHttpServer();
   const listening = new Deferred<void>();
-  http.once('error', (error) => listening.reject(bindError(error, { address, protocol: 'TCP' })));
-  http.listen({ port, host, exclusive }, listening.resolve);
+  httpServer.once('error', (error) => listening.reject(bindError(error, { address, protocol: 'TCP' })));
+  httpServer.listen({ port, host, exclusive }, listening.resolve);
   await listening.promise;
-  return http;
+  return httpServer;
 }
 
 const LARGE_METRICS_BYTES = 131_072;
@@ -179,7 +180,7 @@ const LARGE_METRICS_BYTES = 131_072;
  * Returns the data source for a server's live page: the server's cluster, or only the server itself
  * while it is not in a cluster.
  */
-function sourceOf(server: MonitoredServer): OverviewSource {
+function overviewSourceOf(server: MonitoredServer): OverviewSource {
   const callsMade = new CallMeter();
   const { clock } = server.runtime;
   const nodeId = (): string => server.address ?? 'server';

@@ -54,15 +54,24 @@ interface DurationGroup {
 export function servedBetween(before: CallReport, after: CallReport): readonly ServedCalls[] {
   const methodsBefore = new Map(before.methods.map((method) => [method.name, method]));
   return after.methods.flatMap((method) => {
-    const earlier = methodsBefore.get(method.name);
-    const durations = durationsBetween(earlier, method);
-    const count = durations.reduce((sum, bucket) => sum + bucket.count, 0);
-    if (count === 0 && method.active === 0) return [];
-    const seconds = (after.atMs - before.atMs) / 1_000;
-    const failed = method.failed - (earlier?.failed ?? 0);
-    const faults = faultsOf(method.name, method) - faultsOf(method.name, earlier);
+    const earlierReport = methodsBefore.get(method.name);
+    const durations = durationsBetween(earlierReport, method);
+    const callCount = durations.reduce((sum, bucket) => sum + bucket.count, 0);
+    if (callCount === 0 && method.active === 0) return [];
+    const elapsedSeconds = (after.atMs - before.atMs) / 1_000;
+    const failedCount = method.failed - (earlierReport?.failed ?? 0);
+    const faultCount = faultsOf(method.name, method) - faultsOf(method.name, earlierReport);
     return [
-      { method: method.name, nodeId: after.nodeId, seconds, count, failed, faults, durations, inFlight: method.active },
+      {
+        method: method.name,
+        nodeId: after.nodeId,
+        seconds: elapsedSeconds,
+        count: callCount,
+        failed: failedCount,
+        faults: faultCount,
+        durations,
+        inFlight: method.active,
+      },
     ];
   });
 }
@@ -77,21 +86,21 @@ export interface OutgoingRate extends Pick<Rate, 'callsPerSecond' | 'inFlight' |
 
 /** Returns the rates of the outgoing calls that a node made between two of its reports. */
 export function outgoingRatesBetween(first: CallReport, last: CallReport): readonly OutgoingRate[] {
-  const ms = last.atMs - first.atMs;
-  const earlier = new Map(first.made.map((calls) => [keyOf(calls), calls]));
+  const elapsedMs = last.atMs - first.atMs;
+  const earlierCallsByKey = new Map(first.made.map((calls) => [keyOf(calls), calls]));
   return last.made.flatMap((calls) => {
     const { to, method, active: inFlight } = calls;
-    const before = earlier.get(keyOf(calls));
-    const count = calls.count - (before?.count ?? 0);
-    if (count === 0 && inFlight === 0) return [];
-    const failedShare = count === 0 ? 0 : (calls.failed - (before?.failed ?? 0)) / count;
-    const faultShare = count === 0 ? 0 : (faultsOf(method, calls) - faultsOf(method, before)) / count;
+    const earlierCalls = earlierCallsByKey.get(keyOf(calls));
+    const callCount = calls.count - (earlierCalls?.count ?? 0);
+    if (callCount === 0 && inFlight === 0) return [];
+    const failedShare = callCount === 0 ? 0 : (calls.failed - (earlierCalls?.failed ?? 0)) / callCount;
+    const faultShare = callCount === 0 ? 0 : (faultsOf(method, calls) - faultsOf(method, earlierCalls)) / callCount;
     return [
       {
         from: last.nodeId,
         to,
         method,
-        callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms,
+        callsPerSecond: callCount === 0 ? 0 : (1_000 * callCount) / elapsedMs,
         inFlight,
         failedShare,
         faultShare,
@@ -111,8 +120,8 @@ function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> |
 
 /** Returns the share of the calls that failed through the server's fault, from 0 to 1. */
 export function faultShareOf(calls: readonly ServedCalls[]): number {
-  const count = sumOf(calls, (served) => served.count);
-  return count === 0 ? 0 : sumOf(calls, ({ faults }) => faults) / count;
+  const callCount = sumOf(calls, (served) => served.count);
+  return callCount === 0 ? 0 : sumOf(calls, ({ faults }) => faults) / callCount;
 }
 
 /** Returns a map key for the pair of a called node and a method. */
@@ -122,16 +131,16 @@ export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string 
 
 /** Combines several sets of served calls into one rate. */
 export function rateOf(calls: readonly ServedCalls[]): Rate {
-  const sum = (valueIn: (served: ServedCalls) => number): number =>
+  const sumOverCalls = (valueIn: (served: ServedCalls) => number): number =>
     calls.reduce((total, served) => total + valueIn(served), 0);
-  const count = sum((served) => served.count);
+  const callCount = sumOverCalls((served) => served.count);
   const durations = calls.flatMap((served) => served.durations).sort((a, b) => a.ms - b.ms);
   return {
-    callsPerSecond: sum((served) => (served.count === 0 ? 0 : served.count / served.seconds)),
-    failedShare: count === 0 ? 0 : sum(({ failed }) => failed) / count,
-    p50Ms: percentile(durations, 0.5 * count),
-    p99Ms: percentile(durations, 0.99 * count),
-    inFlight: sum(({ inFlight }) => inFlight),
+    callsPerSecond: sumOverCalls((served) => (served.count === 0 ? 0 : served.count / served.seconds)),
+    failedShare: callCount === 0 ? 0 : sumOverCalls(({ failed }) => failed) / callCount,
+    p50Ms: percentile(durations, 0.5 * callCount),
+    p99Ms: percentile(durations, 0.99 * callCount),
+    inFlight: sumOverCalls(({ inFlight }) => inFlight),
   };
 }
 
@@ -156,12 +165,12 @@ export function ratesBetween(
  */
 function durationsBetween(before: MethodReport | undefined, after: MethodReport): readonly DurationGroup[] {
   const buckets = new Map<number, { readonly count: number; readonly sumMs: number }>();
-  const add = ({ upToMs, count, sumMs = count * upToMs }: DurationBucket, sign: number): void => {
-    const known = buckets.get(upToMs) ?? { count: 0, sumMs: 0 };
-    buckets.set(upToMs, { count: known.count + sign * count, sumMs: known.sumMs + sign * sumMs });
+  const addBucket = ({ upToMs, count, sumMs = count * upToMs }: DurationBucket, sign: number): void => {
+    const bucketTotals = buckets.get(upToMs) ?? { count: 0, sumMs: 0 };
+    buckets.set(upToMs, { count: bucketTotals.count + sign * count, sumMs: bucketTotals.sumMs + sign * sumMs });
   };
-  for (const bucket of allBuckets(after)) add(bucket, 1);
-  for (const bucket of before ? allBuckets(before) : []) add(bucket, -1);
+  for (const bucket of allBuckets(after)) addBucket(bucket, 1);
+  for (const bucket of before ? allBuckets(before) : []) addBucket(bucket, -1);
   return [...buckets.values()].flatMap(({ count, sumMs }) => (count > 0 ? [{ ms: sumMs / count, count }] : []));
 }
 
@@ -179,10 +188,10 @@ function allBuckets({ durations, longDurations = [] }: MethodReport): readonly D
 }
 
 function percentile(durations: readonly DurationGroup[], rank: number): number {
-  let seen = 0;
+  let cumulativeCount = 0;
   for (const { ms, count } of durations) {
-    seen += count;
-    if (seen >= rank) return Number(ms.toPrecision(3));
+    cumulativeCount += count;
+    if (cumulativeCount >= rank) return Number(ms.toPrecision(3));
   }
   return 0;
 }

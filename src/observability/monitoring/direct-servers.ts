@@ -15,7 +15,7 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
   return {
     async status() {
       const status = await inspector.status();
-      const direct = [...directServers].map(
+      const directNodes = [...directServers].map(
         ([nodeId, { tags }]): NodeStatus => ({
           nodeId,
           state: 'alive',
@@ -25,7 +25,7 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
           load: 0,
         }),
       );
-      return { ...status, nodes: [...status.nodes, ...direct] };
+      return { ...status, nodes: [...status.nodes, ...directNodes] };
     },
     async report(nodeId): Promise<CallReport> {
       const slots = directServers.get(nodeId)?.slots();
@@ -37,7 +37,7 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
         methods: calls.map((entry) => methodReport(entry, slots[0]?.used ?? 0)),
         made: [],
         services: slots.map(({ name, ...own }) => serviceReport({ name, slots: own, meter: undefined })),
-        process: NO_PROCESS,
+        process: EMPTY_PROCESS_REPORT,
       };
     },
   };
@@ -46,4 +46,4 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
 /**
  * A placeholder for a direct server's unknown process. The live page hides a process with pid 0.
  */
-const NO_PROCESS = { pid: 0, uptimeMs: 0, busyMs: 0, memoryBytes: 0, connections: 0, nodeVersion: '' };
+const EMPTY_PROCESS_REPORT = { pid: 0, uptimeMs: 0, busyMs: 0, memoryBytes: 0, connections: 0, nodeVersion: '' };

@@ -11,19 +11,19 @@ export function createHttpServer(): HttpServer {
     requestTimeout: REQUEST_TIMEOUT_MS,
     connectionsCheckingInterval: 5_000,
   };
-  const http = createServer(timeouts);
-  const perAddress = new AddressCounts();
-  http.maxConnections = MAX_CONNECTIONS;
-  http.timeout = IDLE_TIMEOUT_MS;
-  http.on('connection', (socket) => {
+  const httpServer = createServer(timeouts);
+  const connectionsPerAddress = new AddressCounts();
+  httpServer.maxConnections = MAX_CONNECTIONS;
+  httpServer.timeout = IDLE_TIMEOUT_MS;
+  httpServer.on('connection', (socket) => {
     const host = socket.remoteAddress ?? '';
-    if (perAddress.of(host) >= MAX_CONNECTIONS_PER_ADDRESS) return void socket.destroy();
-    socket.once('close', perAddress.add(host));
+    if (connectionsPerAddress.of(host) >= MAX_CONNECTIONS_PER_ADDRESS) return void socket.destroy();
+    socket.once('close', connectionsPerAddress.add(host));
   });
   // Accepting a connection fails when the process has too many open files. The client sees the
   // failure, and this listener prevents it from crashing the process.
-  http.on('error', () => undefined);
-  return http;
+  httpServer.on('error', () => undefined);
+  return httpServer;
 }
 
 const MAX_CONNECTIONS = 512;

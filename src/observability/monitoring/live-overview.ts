@@ -29,9 +29,9 @@ export class LiveOverview {
   readonly #clock: Clock;
   readonly #listeners = new Set<(message: OverviewMessage) => void>();
   /** The most recent reports of each node, oldest first, by node id. */
-  readonly #reports = new Map<string, readonly StoredReport[]>();
+  readonly #reportsByNode = new Map<string, readonly StoredReport[]>();
   /** What each node did between its oldest and its newest stored report, by node id. */
-  readonly #activities = new Map<string, NodeActivity>();
+  readonly #activityByNode = new Map<string, NodeActivity>();
   /** The nodes with a report request in flight. */
   readonly #pendingNodes = new Set<string>();
   /** The nodes whose last report request failed. */
@@ -41,7 +41,7 @@ export class LiveOverview {
    * if the cluster is large or responds slowly.
    */
   #nextNodeIndex = 0;
-  #latest: OverviewMessage | undefined;
+  #latestMessage: OverviewMessage | undefined;
   #isPolling = false;
 
   constructor(source: OverviewSource, clock: Clock) {
@@ -52,7 +52,7 @@ export class LiveOverview {
   /** Calls `listener` once a second, until the returned function is called. */
   watch(listener: (message: OverviewMessage) => void): () => void {
     this.#listeners.add(listener);
-    if (this.#latest !== undefined) listener(this.#latest);
+    if (this.#latestMessage !== undefined) listener(this.#latestMessage);
     if (!this.#isPolling) void this.#poll();
     return () => void this.#listeners.delete(listener);
   }
@@ -66,25 +66,25 @@ export class LiveOverview {
       this.#clock.schedule(Math.max(0, pauseMs), pause.resolve, { unref: true });
       await pause.promise;
       const startedAt = this.#clock.now();
-      this.#latest = await this.#pollOnce();
-      for (const listener of this.#listeners) listener(this.#latest);
+      this.#latestMessage = await this.#pollOnce();
+      for (const listener of this.#listeners) listener(this.#latestMessage);
       pauseMs = POLL_INTERVAL_MS - (this.#clock.now() - startedAt);
     }
-    this.#reports.clear();
-    this.#activities.clear();
-    this.#latest = undefined;
+    this.#reportsByNode.clear();
+    this.#activityByNode.clear();
+    this.#latestMessage = undefined;
     this.#isPolling = false;
   }
 
   async #pollOnce(): Promise<OverviewMessage> {
     try {
       const status = await this.#source.status();
-      const active = status.nodes.flatMap(({ nodeId, state }) => (isActive(state) ? [nodeId] : []));
-      await this.#fetchReports(active);
+      const activeNodeIds = status.nodes.flatMap(({ nodeId, state }) => (isActive(state) ? [nodeId] : []));
+      await this.#fetchReports(activeNodeIds);
       // No node responds, not even the node that supplied the member list.
-      if (active.every((nodeId) => this.#unresponsiveNodes.has(nodeId)))
+      if (activeNodeIds.every((nodeId) => this.#unresponsiveNodes.has(nodeId)))
         throw new RpcError('UNAVAILABLE', `${status.seenBy} does not answer.`);
-      return overviewOf(status, this.#activities, this.#unresponsiveNodes);
+      return overviewOf(status, this.#activityByNode, this.#unresponsiveNodes);
     } catch (error) {
       return { problem: RpcError.from(error).message };
     }
@@ -95,39 +95,44 @@ export class LiveOverview {
    * response that arrives later is still stored for the next overview.
    */
   async #fetchReports(nodeIds: readonly string[]): Promise<void> {
-    const active = new Set(nodeIds);
-    for (const known of [this.#reports, this.#activities, this.#unresponsiveNodes])
-      for (const nodeId of known.keys()) if (!active.has(nodeId)) known.delete(nodeId);
-    const queue = [...nodeIds.slice(this.#nextNodeIndex), ...nodeIds.slice(0, this.#nextNodeIndex)].slice(
+    const activeNodeIds = new Set(nodeIds);
+    for (const nodeCollection of [this.#reportsByNode, this.#activityByNode, this.#unresponsiveNodes])
+      for (const nodeId of nodeCollection.keys()) if (!activeNodeIds.has(nodeId)) nodeCollection.delete(nodeId);
+    const nodeQueue = [...nodeIds.slice(this.#nextNodeIndex), ...nodeIds.slice(0, this.#nextNodeIndex)].slice(
       0,
       MAX_NODES_PER_ROUND,
     );
-    const planned = queue.length;
-    const askNext = async (): Promise<void> => {
-      for (let next = queue.shift(); next !== undefined; next = queue.shift())
-        if (!this.#pendingNodes.has(next)) await this.#fetchReport(next);
+    const plannedCount = nodeQueue.length;
+    const fetchQueuedReports = async (): Promise<void> => {
+      for (let nextNodeId = nodeQueue.shift(); nextNodeId !== undefined; nextNodeId = nodeQueue.shift())
+        if (!this.#pendingNodes.has(nextNodeId)) await this.#fetchReport(nextNodeId);
     };
-    const all = Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS - this.#pendingNodes.size }, askNext));
-    await waitFor(all, { clock: this.#clock, ms: ROUND_TIMEOUT_MS });
-    this.#nextNodeIndex = (this.#nextNodeIndex + planned - queue.length) % Math.max(1, nodeIds.length);
-    queue.length = 0;
+    const allFetched = Promise.all(
+      Array.from({ length: MAX_CONCURRENT_REQUESTS - this.#pendingNodes.size }, fetchQueuedReports),
+    );
+    await waitFor(allFetched, { clock: this.#clock, ms: ROUND_TIMEOUT_MS });
+    this.#nextNodeIndex = (this.#nextNodeIndex + plannedCount - nodeQueue.length) % Math.max(1, nodeIds.length);
+    nodeQueue.length = 0;
   }
 
   async #fetchReport(nodeId: string): Promise<void> {
     this.#pendingNodes.add(nodeId);
     try {
       const response = await this.#source.report(nodeId);
-      const before = this.#reports.get(nodeId) ?? [];
-      const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > response.process.uptimeMs;
+      const earlierReports = this.#reportsByNode.get(nodeId) ?? [];
+      const hasRestarted = (earlierReports.at(-1)?.process.uptimeMs ?? 0) > response.process.uptimeMs;
       // Overwrite the id in the response, so that a node cannot report in another node's name.
       const report = truncateToFit({ ...response, nodeId }, this.#sizeBudgetFor(nodeId));
       // If this report is less truncated than the previous one, the earlier reports are discarded.
       // They lack some counters, so a rate based on them would count all calls since the node
       // started.
-      const isLessTruncated = report.truncationLevel < (before.at(-1)?.truncationLevel ?? 0);
-      const reports = [...(hasRestarted || isLessTruncated ? [] : before.slice(1 - MAX_REPORTS)), report];
-      this.#reports.set(nodeId, reports);
-      this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
+      const isLessTruncated = report.truncationLevel < (earlierReports.at(-1)?.truncationLevel ?? 0);
+      const reports = [
+        ...(hasRestarted || isLessTruncated ? [] : earlierReports.slice(1 - MAX_REPORTS_PER_NODE)),
+        report,
+      ];
+      this.#reportsByNode.set(nodeId, reports);
+      this.#activityByNode.set(nodeId, activityBetween(reports[0] ?? report, report));
       this.#unresponsiveNodes.delete(nodeId);
     } catch (error) {
       // The page only shows that the node has no statistics; finding the cause is left to the
@@ -144,10 +149,10 @@ export class LiveOverview {
    * node that relays them could invent thousands of members and return a large report for each.
    */
   #sizeBudgetFor(nodeId: string): number {
-    let budget = MAX_SIZE;
-    for (const [other, reports] of this.#reports)
-      if (other !== nodeId) budget -= reports.reduce((most, { size }) => Math.max(most, size), 0);
-    return Math.min(budget, MAX_SIZE / 4);
+    let sizeBudget = MAX_TOTAL_REPORT_SIZE;
+    for (const [otherNodeId, reports] of this.#reportsByNode)
+      if (otherNodeId !== nodeId) sizeBudget -= reports.reduce((most, { size }) => Math.max(most, size), 0);
+    return Math.min(sizeBudget, MAX_TOTAL_REPORT_SIZE / 4);
   }
 }
 
@@ -161,14 +166,14 @@ interface StoredReport extends CallReport {
 }
 
 function truncateToFit(report: CallReport, budget: number, truncationLevel = 0): StoredReport {
-  const cut = {
+  const truncatedReport = {
     ...report,
     made: truncationLevel < 1 ? report.made : [],
     ...(truncationLevel < 2 ? {} : { methods: [], services: [] }),
   };
-  const size = sizeOf(cut);
-  return size <= budget || truncationLevel === 2
-    ? { ...cut, size, truncationLevel }
+  const reportSize = reportSizeOf(truncatedReport);
+  return reportSize <= budget || truncationLevel === 2
+    ? { ...truncatedReport, size: reportSize, truncationLevel }
     : truncateToFit(report, budget, truncationLevel + 1);
 }
 
@@ -176,13 +181,13 @@ function truncateToFit(report: CallReport, budget: number, truncationLevel = 0):
  * Estimates the cost of showing a report. The unit is one character of JSON, and processing time is
  * converted to the same unit.
  */
-function sizeOf({ methods, made, services = [] }: CallReport): number {
-  const served = methods.reduce(
+function reportSizeOf({ methods, made, services = [] }: CallReport): number {
+  const methodsSize = methods.reduce(
     (sum, { name, durations, longDurations = [] }) =>
       sum + 500 + JSON.stringify(name).length + 10 * (durations.length + longDurations.length),
     0,
   );
-  const rows = services.reduce(
+  const servicesSize = services.reduce(
     (sum, { name, clientFirstItemsMs, serverFirstItemsMs, avoided = [] }) =>
       sum +
       200 +
@@ -191,18 +196,21 @@ function sizeOf({ methods, made, services = [] }: CallReport): number {
       10 * (clientFirstItemsMs.length + serverFirstItemsMs.length),
     0,
   );
-  return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served + rows);
+  return made.reduce(
+    (sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length,
+    methodsSize + servicesSize,
+  );
 }
 
 /**
  * The size budget for the reports of all nodes. It is enough for about 40,000 methods, or 300,000
  * pairs of a method and a called node.
  */
-const MAX_SIZE = 30_000_000;
+const MAX_TOTAL_REPORT_SIZE = 30_000_000;
 const POLL_INTERVAL_MS = 1_000;
 const FIRST_PAUSE_MS = 300;
 /** Four reports span three seconds, which keeps the displayed rates steady enough to read. */
-const MAX_REPORTS = 4;
+const MAX_REPORTS_PER_NODE = 4;
 /**
  * The most nodes that one round polls. A larger cluster is polled round-robin over several rounds.
  */

@@ -44,7 +44,7 @@ export interface MonitoredServer extends ServerReadings {
 }
 
 /** The objects from which the values of the metrics are read. */
-interface Sources {
+interface MetricSources {
   readonly clients: ClientMeter;
   readonly server: MonitoredServer | undefined;
   readonly cluster: ClusterMembership | undefined;
@@ -52,7 +52,7 @@ interface Sources {
 }
 
 interface ReadableMetric extends Metric {
-  read(sources: Sources): readonly MetricValue[];
+  read(sources: MetricSources): readonly MetricValue[];
 }
 
 /**
@@ -86,14 +86,16 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: 's',
     description: 'Time from the arrival of a request until its answer is written.',
     read: ({ server }) =>
-      (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, (status) => SERVER_FAULTS.has(status))),
+      (server?.meter.entries() ?? []).flatMap((entry) =>
+        durationValuesOf(entry, (status) => SERVER_FAULTS.has(status)),
+      ),
   },
   {
     name: 'rpc.client.call.duration',
     kind: 'histogram',
     unit: 's',
     description: 'Time from a call to its result, waiting for a connection and further attempts included.',
-    read: ({ clients }) => clients.entries().flatMap((entry) => durationsOf(entry, isFailure)),
+    read: ({ clients }) => clients.entries().flatMap((entry) => durationValuesOf(entry, isFailure)),
   },
   {
     name: 'rpcnet.server.active_calls',
@@ -303,7 +305,7 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: '{node}',
     description: 'Nodes by state, as this node sees them.',
-    read: ofCluster((cluster) => {
+    read: clusterMetricReader((cluster) => {
       const { alive, suspect, failed, left } = cluster.stats();
       return byAttribute('state', Object.entries({ alive, suspect, failed, left }));
     }),
@@ -313,36 +315,36 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: '1',
     description: 'Whether this node reaches most of the cluster.',
-    read: ofCluster((cluster) => singleValue(Number(cluster.hasQuorum()))),
+    read: clusterMetricReader((cluster) => singleValue(Number(cluster.hasQuorum()))),
   },
   {
     name: 'rpcnet.cluster.partitioned',
     kind: 'gauge',
     unit: '1',
     description: 'Whether the cluster is partitioned, as this node sees it.',
-    read: ofCluster((cluster) => singleValue(Number(cluster.stats().isPartitioned))),
+    read: clusterMetricReader((cluster) => singleValue(Number(cluster.stats().isPartitioned))),
   },
   {
     name: 'rpcnet.cluster.health_score',
     kind: 'gauge',
     unit: '1',
     description: 'How far this node mistrusts its own judgement: 0 is healthy.',
-    read: ofCluster((cluster) => singleValue(cluster.stats().healthScore)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.stats().healthScore)),
   },
   {
     name: 'rpcnet.cluster.probes',
     kind: 'counter',
     unit: '{probe}',
     description: 'Probes of other nodes.',
-    read: ofCluster((cluster) => {
+    read: clusterMetricReader((cluster) => {
       const { probesSent, probesFailed, probesSavedIndirectly, probesVetoed } = cluster.stats().counters;
-      const counts = {
+      const probeCounts = {
         sent: probesSent,
         failed: probesFailed,
         savedIndirectly: probesSavedIndirectly,
         vetoed: probesVetoed,
       };
-      return byAttribute('outcome', Object.entries(counts));
+      return byAttribute('outcome', Object.entries(probeCounts));
     }),
   },
   {
@@ -350,35 +352,35 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'counter',
     unit: '{suspicion}',
     description: 'Suspicions that this node has raised.',
-    read: ofCluster((cluster) => singleValue(cluster.stats().counters.suspicionsRaised)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.stats().counters.suspicionsRaised)),
   },
   {
     name: 'rpcnet.cluster.refutations',
     kind: 'counter',
     unit: '{refutation}',
     description: 'Suspicions against this node that it has refuted.',
-    read: ofCluster((cluster) => singleValue(cluster.stats().counters.refutations)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.stats().counters.refutations)),
   },
   {
     name: 'rpcnet.cluster.syncs',
     kind: 'counter',
     unit: '{sync}',
     description: 'Exchanges of whole views with other nodes.',
-    read: ofCluster((cluster) => singleValue(cluster.stats().counters.syncs)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.stats().counters.syncs)),
   },
   {
     name: 'rpcnet.cluster.tag_fetches',
     kind: 'counter',
     unit: '{fetch}',
     description: 'Requests for tags that are too large for gossip.',
-    read: ofCluster((cluster) => singleValue(cluster.stats().counters.tagFetches)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.stats().counters.tagFetches)),
   },
   {
     name: 'rpcnet.cluster.datagrams',
     kind: 'counter',
     unit: '{datagram}',
     description: 'Datagrams of gossip.',
-    read: ofCluster((cluster) => {
+    read: clusterMetricReader((cluster) => {
       const { datagramsSent, datagramsReceived } = cluster.stats().counters;
       return byAttribute('direction', Object.entries({ transmit: datagramsSent, receive: datagramsReceived }));
     }),
@@ -388,14 +390,16 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'counter',
     unit: 'By',
     description: 'Bytes of gossip that were sent.',
-    read: ofCluster((cluster) => byAttribute('direction', [['transmit', cluster.stats().counters.bytesSent]])),
+    read: clusterMetricReader((cluster) =>
+      byAttribute('direction', [['transmit', cluster.stats().counters.bytesSent]]),
+    ),
   },
   {
     name: 'rpcnet.cluster.dropped',
     kind: 'counter',
     unit: '{datagram}',
     description: 'Datagrams, or parts of them, that were dropped.',
-    read: ofCluster((cluster) =>
+    read: clusterMetricReader((cluster) =>
       byAttribute(
         'reason',
         Object.entries({ ...cluster.stats().counters.dropped, ...cluster.security.status().refusedDatagrams }),
@@ -407,7 +411,7 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: 's',
     description: 'Age of the gossip key.',
-    read: ofCluster((cluster) => singleValue(cluster.security.status().keyAgeMs / 1000)),
+    read: clusterMetricReader((cluster) => singleValue(cluster.security.status().keyAgeMs / 1000)),
   },
 ];
 
@@ -415,19 +419,24 @@ export const METRICS: readonly ReadableMetric[] = [
  * Returns one duration histogram for each status with which the method's calls have ended. A status
  * for which `isFault` returns true also gets the attribute `error.type`.
  */
-function durationsOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean): readonly MetricValue[] {
+function durationValuesOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean): readonly MetricValue[] {
   return [...entry.meter.outcomes()].map(([status, value]) => {
     const error = isFault(status) ? errorType(status) : {};
-    const attributes = { 'rpc.system.name': 'rpcnet', ...identityOf(entry), 'rpc.status_code': status, ...error };
+    const attributes = {
+      'rpc.system.name': 'rpcnet',
+      ...entryAttributesOf(entry),
+      'rpc.status_code': status,
+      ...error,
+    };
     return { attributes, value };
   });
 }
 
 function activeCallsOf(entry: MeterEntry): MetricValue {
-  return { attributes: identityOf(entry), value: entry.meter.active };
+  return { attributes: entryAttributesOf(entry), value: entry.meter.active };
 }
 
-function identityOf({ destination, method }: MeterEntry): Record<string, string> {
+function entryAttributesOf({ destination, method }: MeterEntry): Record<string, string> {
   return { 'rpc.method': method, ...(destination === '' ? {} : { 'server.address': destination }) };
 }
 
@@ -448,11 +457,11 @@ function byAttribute(attribute: string, counts: Iterable<readonly [string, numbe
  * its `side`.
  */
 function bySide(
-  { server, clients }: Sources,
+  { server, clients }: MetricSources,
   read: (connections: ClientMeter['connections']) => readonly MetricValue[],
 ): readonly MetricValue[] {
-  const sides = Object.entries({ server: server?.meter, client: clients });
-  return sides.flatMap(([side, meter]) =>
+  const metersBySide = Object.entries({ server: server?.meter, client: clients });
+  return metersBySide.flatMap(([side, meter]) =>
     (meter ? read(meter.connections) : []).map(({ attributes, value }) => ({
       attributes: { side, ...attributes },
       value,
@@ -493,20 +502,20 @@ function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableM
  * Reads the state of the model servers. A gateway reports all servers in the cluster, because their
  * sidecars may have no admin port to scrape. Any other node reports only its own server.
  */
-function modelServers({ server, cluster, services }: Sources): readonly MetricValue[] {
+function modelServers({ server, cluster, services }: MetricSources): readonly MetricValue[] {
   if (server === undefined || cluster === undefined) return [];
   const { isModelGateway, directServers } = server.serviceMeters;
-  const avoided = new Set(services.find(({ name }) => name === MODEL_SERVICE)?.demand?.avoided);
+  const avoidedNodeIds = new Set(services.find(({ name }) => name === MODEL_SERVICE)?.demand?.avoided);
   const nodes = [
     ...cluster.nodes().filter(({ state, isLocal }) => isActive(state) && (isModelGateway || isLocal)),
     ...[...directServers].map(([nodeId, { tags }]) => ({ nodeId, address: nodeId, tags })),
   ];
-  const all = nodes.flatMap((node) => {
+  const serverStates = nodes.flatMap((node) => {
     const { condition, address = node.tags.label || node.nodeId } = modelServerOf(node) ?? {};
     if (condition === undefined) return [];
-    const state = condition === 'ready' && avoided.has(node.nodeId) ? 'avoided' : condition.replace(' ', '_');
-    const rows = Object.keys(node.tags).filter(isModelRow);
-    return (rows.length > 0 ? rows : [MODEL_SERVICE]).map((name) => ({
+    const state = condition === 'ready' && avoidedNodeIds.has(node.nodeId) ? 'avoided' : condition.replace(' ', '_');
+    const modelRowNames = Object.keys(node.tags).filter(isModelRow);
+    return (modelRowNames.length > 0 ? modelRowNames : [MODEL_SERVICE]).map((name) => ({
       'rpc.service': name,
       'server.address': address,
       state,
@@ -514,13 +523,15 @@ function modelServers({ server, cluster, services }: Sources): readonly MetricVa
   });
   // Two sidecars in front of the same server would produce the same time series, so remove
   // duplicates.
-  return [...new Map(all.map((attributes) => [JSON.stringify(attributes), { attributes, value: 1 }])).values()];
+  return [
+    ...new Map(serverStates.map((attributes) => [JSON.stringify(attributes), { attributes, value: 1 }])).values(),
+  ];
 }
 
 function unlessEmpty(durations: Durations | undefined): Durations | undefined {
   return durations?.count === 0 ? undefined : durations;
 }
 
-function ofCluster(read: (cluster: ClusterMembership) => readonly MetricValue[]): ReadableMetric['read'] {
+function clusterMetricReader(read: (cluster: ClusterMembership) => readonly MetricValue[]): ReadableMetric['read'] {
   return ({ cluster }) => (cluster === undefined ? [] : read(cluster));
 }

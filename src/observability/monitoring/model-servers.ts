@@ -17,17 +17,17 @@ import { groupBy, type OutgoingRate, type ServedCalls, sumOf } from './call-rate
  * The function applies the failure share that the gateways report in `made`.
  */
 export function withGatewayFailures(made: readonly OutgoingRate[]): (calls: ServedCalls) => ServedCalls {
-  const callsTo = groupBy(
+  const callsByDestination = groupBy(
     made.filter(({ method }) => serviceOf(method) === MODEL_SERVICE),
     ({ to }) => to,
   );
   return (calls) => {
-    const sent = serviceOf(calls.method) === MODEL_SERVICE ? (callsTo.get(calls.nodeId) ?? []) : [];
-    const failedPerSecond = sumOf(sent, ({ callsPerSecond, failedShare }) => callsPerSecond * failedShare);
+    const sentCalls = serviceOf(calls.method) === MODEL_SERVICE ? (callsByDestination.get(calls.nodeId) ?? []) : [];
+    const failedPerSecond = sumOf(sentCalls, ({ callsPerSecond, failedShare }) => callsPerSecond * failedShare);
     if (failedPerSecond === 0) return calls;
-    const failedShare = failedPerSecond / sumOf(sent, ({ callsPerSecond }) => callsPerSecond);
-    const failed = Math.max(calls.failed, failedShare * calls.count);
-    return { ...calls, failed, faults: failed };
+    const failedShare = failedPerSecond / sumOf(sentCalls, ({ callsPerSecond }) => callsPerSecond);
+    const failedCount = Math.max(calls.failed, failedShare * calls.count);
+    return { ...calls, failed: failedCount, faults: failedCount };
   };
 }
 
@@ -37,12 +37,12 @@ export function withGatewayFailures(made: readonly OutgoingRate[]): (calls: Serv
  */
 export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly NodeStatus[] {
   const silenceOf = ({ state, seenMsAgo = Number.MAX_VALUE }: NodeStatus): number => (isActive(state) ? -1 : seenMsAgo);
-  const latest = new Map<string, NodeStatus>();
+  const latestSidecars = new Map<string, NodeStatus>();
   for (const node of nodes.toSorted((a, b) => silenceOf(b) - silenceOf(a)))
-    latest.set(serverAddressOf(node) ?? '', node);
+    latestSidecars.set(serverAddressOf(node) ?? '', node);
   return nodes.filter((node) => {
     const address = serverAddressOf(node);
-    return address === undefined || isActive(node.state) || latest.get(address) === node;
+    return address === undefined || isActive(node.state) || latestSidecars.get(address) === node;
   });
 }
 

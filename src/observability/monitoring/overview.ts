@@ -156,13 +156,13 @@ export interface NodeActivity {
 
 /** Computes a node's activity from the difference between two of its reports. */
 export function activityBetween(first: CallReport, last: CallReport): NodeActivity {
-  const ms = last.atMs - first.atMs;
-  const made = outgoingRatesBetween(first, last);
+  const elapsedMs = last.atMs - first.atMs;
+  const outgoingRates = outgoingRatesBetween(first, last);
   const { busyMs, ...process } = last.process;
-  const busyShare = ms === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / ms);
+  const busyShare = elapsedMs === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / elapsedMs);
   return {
     served: servedBetween(first, last),
-    made,
+    made: outgoingRates,
     services: servicesBetween(first, last),
     outside: last.outside,
     process: { ...process, busyShare },
@@ -184,39 +184,44 @@ export function overviewOf(
 ): Overview {
   // Include the outgoing calls of unresponsive nodes. Otherwise the last calls of a node that has
   // just crashed would appear to come from outside the cluster.
-  const made = [...reported.values()].flatMap((activity) => activity.made);
-  const correct = withGatewayFailures(made.filter(({ from }) => !silent.has(from)));
+  const outgoingRates = [...reported.values()].flatMap((activity) => activity.made);
+  const addGatewayFailures = withGatewayFailures(outgoingRates.filter(({ from }) => !silent.has(from)));
   const activities = new Map(
-    [...reported].map(([nodeId, activity]) => [nodeId, { ...activity, served: activity.served.map(correct) }]),
+    [...reported].map(([nodeId, activity]) => [
+      nodeId,
+      { ...activity, served: activity.served.map(addGatewayFailures) },
+    ]),
   );
-  const tagCharacters = TOTAL_TAG_CHARACTERS / seen.length;
+  const tagCharactersPerNode = TOTAL_TAG_CHARACTERS / seen.length;
   const services = servicesOf(seen, activities, silent);
-  const current = withoutReplacedSidecars(seen);
-  const shown = current.filter(
+  const currentNodes = withoutReplacedSidecars(seen);
+  const shownNodes = currentNodes.filter(
     ({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS,
   );
   const rates = serviceRates(services);
-  const ejected = ejectedWorkers(services);
-  const labels = labelsOf(shown);
-  const groups = groupsOf(shown);
-  const responsive = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
-  const ownFaults = ownFaultShares(responsive);
-  const nodes = shown.map((node) => ({
+  const ejections = ejectedWorkers(services);
+  const labels = labelsOf(shownNodes);
+  const groups = groupsOf(shownNodes);
+  const responsiveActivities = [...activities]
+    .filter(([nodeId]) => !silent.has(nodeId))
+    .map(([, activity]) => activity);
+  const ownFaults = ownFaultShares(responsiveActivities);
+  const nodes = shownNodes.map((node) => ({
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
     ...utilizationOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
-    avoidedBy: ejected.get(node.nodeId)?.length ?? 0,
+    avoidedBy: ejections.get(node.nodeId)?.length ?? 0,
     label: labels.get(node.nodeId) ?? node.nodeId,
-    group: groups.get(node.nodeId) ?? NO_ROLE,
+    group: groups.get(node.nodeId) ?? DEFAULT_ROLE_NAME,
     ownFaultShare: ownFaults.get(node.nodeId) ?? 0,
-    tags: truncateTags(node.tags, tagCharacters),
-    ...(node.services && { services: truncateNames(node.services, tagCharacters) }),
+    tags: truncateTags(node.tags, tagCharactersPerNode),
+    ...(node.services && { services: truncateNames(node.services, tagCharactersPerNode) }),
   }));
-  const origins = originsOf(responsive, made);
-  const entering = origins.map(({ calls, enteringShare }) => scaledCalls(calls, enteringShare));
-  const flows = [...made.filter(({ from }) => !silent.has(from)), ...origins.map(fromOutside)];
-  const isLarge = nodes.length > MAX_NODES_WITH_FLOWS;
-  const roles = new Map([['', ''], ...nodes.map(({ nodeId, role }): [string, string] => [nodeId, role])]);
-  const endpointOf = isLarge ? (nodeId: string) => roles.get(nodeId) ?? '' : (nodeId: string) => nodeId;
+  const callOrigins = originsOf(responsiveActivities, outgoingRates);
+  const enteringCalls = callOrigins.map(({ calls, enteringShare }) => scaledCalls(calls, enteringShare));
+  const flows = [...outgoingRates.filter(({ from }) => !silent.has(from)), ...callOrigins.map(flowFromOutside)];
+  const isLargeCluster = nodes.length > MAX_NODES_WITH_FLOWS;
+  const roleByNodeId = new Map([['', ''], ...nodes.map(({ nodeId, role }): [string, string] => [nodeId, role])]);
+  const endpointOf = isLargeCluster ? (nodeId: string) => roleByNodeId.get(nodeId) ?? '' : (nodeId: string) => nodeId;
   return {
     atMs: timeMs,
     seenBy,
@@ -224,25 +229,25 @@ export function overviewOf(
     // quorum although every model server is fine. So count again without the replaced sidecars.
     hasQuorum:
       hasQuorum ||
-      (countFailed(current) < countFailed(seen) &&
-        current.filter(({ state }) => isActive(state)).length > countFailed(current)),
-    total: { ...rateOf(entering), faultShare: faultShareOf(entering) },
+      (countFailedNodes(currentNodes) < countFailedNodes(seen) &&
+        currentNodes.filter(({ state }) => isActive(state)).length > countFailedNodes(currentNodes)),
+    total: { ...rateOf(enteringCalls), faultShare: faultShareOf(enteringCalls) },
     waitingCalls: sumOf(rates, ({ name, waitingCalls }) => (isModelRow(name) ? 0 : waitingCalls)),
     services: withoutRelayRow(rates).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
-    methods: methodRates(responsive.flatMap(({ served }) => served)),
+    methods: methodRates(responsiveActivities.flatMap(({ served }) => served)),
     nodes,
-    isLarge,
+    isLarge: isLargeCluster,
     flows: mergedFlows(flows, endpointOf),
-    ...(isLarge && { groupFlows: mergedFlows(flows, (nodeId) => groups.get(nodeId) ?? '') }),
+    ...(isLargeCluster && { groupFlows: mergedFlows(flows, (nodeId) => groups.get(nodeId) ?? '') }),
     outside: {
-      callers: sumOf(responsive, ({ outside }) => outside?.callers ?? 0),
-      waitingCalls: sumOf(responsive, ({ outside }) => outside?.waitingCalls ?? 0),
+      callers: sumOf(responsiveActivities, ({ outside }) => outside?.callers ?? 0),
+      waitingCalls: sumOf(responsiveActivities, ({ outside }) => outside?.waitingCalls ?? 0),
     },
     events,
   };
 }
 
-function countFailed(nodes: readonly NodeStatus[]): number {
+function countFailedNodes(nodes: readonly NodeStatus[]): number {
   return nodes.filter(({ state }) => state === 'failed').length;
 }
 
@@ -251,11 +256,15 @@ function servicesOf(
   activities: ReadonlyMap<string, NodeActivity>,
   silent: ReadonlySet<string>,
 ): ReadonlyMap<string, readonly NodeService[]> {
-  const responsive = [...activities].filter(([nodeId]) => !silent.has(nodeId));
-  const made = responsive
+  const responsiveActivities = [...activities].filter(([nodeId]) => !silent.has(nodeId));
+  const outgoingCalls = responsiveActivities
     .flatMap(([, activity]) => activity.made)
     .map(({ to, method, inFlight }) => ({ to, method, active: inFlight }));
-  return servicesOfNodes(nodes, new Map(responsive.map(([nodeId, { services }]) => [nodeId, services])), made);
+  return servicesOfNodes(
+    nodes,
+    new Map(responsiveActivities.map(([nodeId, { services }]) => [nodeId, services])),
+    outgoingCalls,
+  );
 }
 
 type Utilization = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
@@ -267,9 +276,9 @@ function utilizationOf(services: readonly NodeService[], outside: OutsideReport 
   );
   // A request that waits for a model is also counted under the service that carries model requests,
   // so skip the rows of models to avoid counting the request twice.
-  const ofServices = services.filter(({ name }) => !isModelRow(name));
-  const own = sumOf(ofServices, ({ waitingCalls }) => waitingCalls) - (outside?.waitingCalls ?? 0);
-  return { waitingCalls: Math.max(0, own), slotShare: Math.min(1, slotShare) };
+  const nonModelServices = services.filter(({ name }) => !isModelRow(name));
+  const ownWaitingCalls = sumOf(nonModelServices, ({ waitingCalls }) => waitingCalls) - (outside?.waitingCalls ?? 0);
+  return { waitingCalls: Math.max(0, ownWaitingCalls), slotShare: Math.min(1, slotShare) };
 }
 
 function nodeOverview(
@@ -278,30 +287,30 @@ function nodeOverview(
   activity: NodeActivity | undefined,
 ): Omit<NodeOverview, keyof Utilization | 'label' | 'avoidedBy' | 'group' | 'ownFaultShare'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
-  const served = isSilent ? [] : (activity?.served ?? []);
-  const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
-  const made = isSilent || served.length > 0 ? [] : (activity?.made ?? []);
-  const sent = {
-    callsPerSecond: sumOf(made, (calls) => calls.callsPerSecond),
-    inFlight: sumOf(made, (calls) => calls.inFlight),
+  const servedCalls = isSilent ? [] : (activity?.served ?? []);
+  const processField = isSilent || !activity?.process.pid ? {} : { process: activity.process };
+  const outgoingRates = isSilent || servedCalls.length > 0 ? [] : (activity?.made ?? []);
+  const sentRates = {
+    callsPerSecond: sumOf(outgoingRates, (calls) => calls.callsPerSecond),
+    inFlight: sumOf(outgoingRates, (calls) => calls.inFlight),
   };
   const modelServer = modelServerOf(node);
   return {
     ...status,
-    role: roleOf(node.tags) || NO_ROLE,
+    role: roleOf(node.tags) || DEFAULT_ROLE_NAME,
     isSilent,
-    methods: methodRates(served),
-    ...rateOf(served),
-    faultShare: faultShareOf(served),
-    ...(made.length > 0 && { sent }),
-    ...known,
+    methods: methodRates(servedCalls),
+    ...rateOf(servedCalls),
+    faultShare: faultShareOf(servedCalls),
+    ...(outgoingRates.length > 0 && { sent: sentRates }),
+    ...processField,
     ...(modelServer && { modelServer }),
   };
 }
 
 /** The {@link NodeOverview.ownFaultShare} of each node that has served calls, by node id. */
 function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string, number> {
-  const atWorkers = groupBy(
+  const callsByWorker = groupBy(
     responsive.flatMap(({ served }) => served),
     ({ nodeId, method }) => keyOf({ to: nodeId, method }),
   );
@@ -310,31 +319,32 @@ function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string
   const faultsPerSecond = (calls: OutgoingRate): number =>
     calls.to === calls.from
       ? 0
-      : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(atWorkers.get(keyOf(calls)) ?? []));
+      : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(callsByWorker.get(keyOf(calls)) ?? []));
   return new Map(
     responsive.flatMap(({ served, made }) => {
-      const [first] = served;
-      const count = sumOf(served, (calls) => calls.count);
-      if (first === undefined || count === 0) return [];
-      const explainedShare = (sumOf(made, faultsPerSecond) * first.seconds) / count;
-      return [[first.nodeId, Math.max(0, faultShareOf(served) - explainedShare)] as const];
+      const [firstServed] = served;
+      const callCount = sumOf(served, (calls) => calls.count);
+      if (firstServed === undefined || callCount === 0) return [];
+      const explainedShare = (sumOf(made, faultsPerSecond) * firstServed.seconds) / callCount;
+      return [[firstServed.nodeId, Math.max(0, faultShareOf(served) - explainedShare)] as const];
     }),
   );
 }
 
 /** The {@link NodeOverview.group} of each node, by node id. */
 function groupsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
-  const groups = new Map<string, string>();
-  for (const [role, ofRole] of groupBy(nodes, ({ tags }) => roleOf(tags) || NO_ROLE)) {
-    const byServices = groupBy(ofRole, ({ services = [] }) =>
+  const groupByNodeId = new Map<string, string>();
+  for (const [role, nodesOfRole] of groupBy(nodes, ({ tags }) => roleOf(tags) || DEFAULT_ROLE_NAME)) {
+    const nodesByServices = groupBy(nodesOfRole, ({ services = [] }) =>
       truncateText(services.toSorted().join(', '), MAX_ROLE_CHARACTERS),
     );
-    const kinds = byServices.size - (byServices.has('') ? 1 : 0);
-    const isSplit = kinds > 1 && kinds <= MAX_GROUPS_OF_ROLE;
-    for (const [services, same] of byServices)
-      for (const { nodeId } of same) groups.set(nodeId, isSplit && services !== '' ? `${services} (${role})` : role);
+    const serviceSetCount = nodesByServices.size - (nodesByServices.has('') ? 1 : 0);
+    const isSplit = serviceSetCount > 1 && serviceSetCount <= MAX_GROUPS_OF_ROLE;
+    for (const [serviceNames, groupNodes] of nodesByServices)
+      for (const { nodeId } of groupNodes)
+        groupByNodeId.set(nodeId, isSplit && serviceNames !== '' ? `${serviceNames} (${role})` : role);
   }
-  return groups;
+  return groupByNodeId;
 }
 
 /** Returns the tag `role`, truncated to a length that suits a label. */
@@ -348,15 +358,15 @@ export function roleOf({ role }: Tags): string | undefined {
  * key `…` shows that tags were omitted.
  */
 function truncateTags(tags: Tags, characters: number): Tags {
-  const kept: [string, string][] = [];
-  let remaining = characters;
+  const keptTags: [string, string][] = [];
+  let charactersLeft = characters;
   for (const [key, value] of Object.entries(tags)) {
-    remaining -= key.length + TAG_OVERHEAD_CHARACTERS;
-    if (remaining <= 0) return Object.fromEntries([...kept, ['…', '…']]);
-    kept.push([key, truncateText(value, remaining)]);
-    remaining -= value.length;
+    charactersLeft -= key.length + TAG_OVERHEAD_CHARACTERS;
+    if (charactersLeft <= 0) return Object.fromEntries([...keptTags, ['…', '…']]);
+    keptTags.push([key, truncateText(value, charactersLeft)]);
+    charactersLeft -= value.length;
   }
-  return Object.fromEntries(kept);
+  return Object.fromEntries(keptTags);
 }
 
 /**
@@ -364,14 +374,14 @@ function truncateTags(tags: Tags, characters: number): Tags {
  * were omitted.
  */
 function truncateNames(names: readonly string[], characters: number): readonly string[] {
-  const kept: string[] = [];
-  let remaining = characters;
+  const keptNames: string[] = [];
+  let charactersLeft = characters;
   for (const name of names) {
-    remaining -= name.length + TAG_OVERHEAD_CHARACTERS;
-    if (remaining <= 0) return [...kept, '…'];
-    kept.push(name);
+    charactersLeft -= name.length + TAG_OVERHEAD_CHARACTERS;
+    if (charactersLeft <= 0) return [...keptNames, '…'];
+    keptNames.push(name);
   }
-  return kept;
+  return keptNames;
 }
 
 function truncateText(text: string, characters: number): string {
@@ -379,7 +389,7 @@ function truncateText(text: string, characters: number): string {
 }
 
 /** Describes where the calls that one node served for one method came from. */
-interface Origin {
+interface CallOrigin {
   readonly calls: ServedCalls;
   /** The share of the calls that came from outside the cluster. */
   readonly outsideShare: number;
@@ -390,18 +400,18 @@ interface Origin {
   readonly enteringShare: number;
 }
 
-function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingRate[]): readonly Origin[] {
-  const all = responsive.flatMap(({ served }) => served);
-  const serving = new Set(all.map(({ nodeId }) => nodeId));
-  const outside = unexplainedShares(all, made);
-  const entering = unexplainedShares(
-    all,
-    made.filter(({ from }) => serving.has(from)),
+function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingRate[]): readonly CallOrigin[] {
+  const servedCalls = responsive.flatMap(({ served }) => served);
+  const servingNodeIds = new Set(servedCalls.map(({ nodeId }) => nodeId));
+  const outsideShares = unexplainedShares(servedCalls, made);
+  const enteringShares = unexplainedShares(
+    servedCalls,
+    made.filter(({ from }) => servingNodeIds.has(from)),
   );
-  return all.map((calls) => ({
+  return servedCalls.map((calls) => ({
     calls,
-    outsideShare: outside.get(calls) ?? 0,
-    enteringShare: entering.get(calls) ?? 0,
+    outsideShare: outsideShares.get(calls) ?? 0,
+    enteringShare: enteringShares.get(calls) ?? 0,
   }));
 }
 
@@ -417,27 +427,31 @@ function unexplainedShares(
   all: readonly ServedCalls[],
   made: readonly OutgoingRate[],
 ): ReadonlyMap<ServedCalls, number> {
-  const callers = groupBy(made, keyOf);
-  const called = new Set(made.map(({ method }) => method));
+  const ratesByTarget = groupBy(made, keyOf);
+  const calledMethods = new Set(made.map(({ method }) => method));
   const shares = new Map<ServedCalls, number>();
   for (const [name, replicas] of groupBy(all, ({ method }) => method)) {
     const methods = [name, anyMethodOf(serviceOf(name))];
-    const parts = replicas.map((calls) => {
-      const known = methods.flatMap((method) => callers.get(keyOf({ to: calls.nodeId, method })) ?? []);
-      const served = calls.count + calls.inFlight;
+    const replicaCounts = replicas.map((calls) => {
+      const knownCallerRates = methods.flatMap(
+        (method) => ratesByTarget.get(keyOf({ to: calls.nodeId, method })) ?? [],
+      );
+      const servedCount = calls.count + calls.inFlight;
       return {
         calls,
-        served,
-        rest: served - sumOf(known, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight),
+        served: servedCount,
+        rest:
+          servedCount -
+          sumOf(knownCallerRates, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight),
       };
     });
-    const noise = Math.max(
-      MIN_UNEXPLAINED_SHARE * sumOf(parts, ({ served }) => served),
+    const noiseThreshold = Math.max(
+      MIN_UNEXPLAINED_SHARE * sumOf(replicaCounts, ({ served }) => served),
       Math.sqrt(sumOf(replicas, ({ count }) => count)),
     );
     const hasUnexplainedCalls =
-      !methods.some((method) => called.has(method)) || sumOf(parts, ({ rest }) => rest) > noise;
-    for (const { calls, served, rest } of parts)
+      !methods.some((method) => calledMethods.has(method)) || sumOf(replicaCounts, ({ rest }) => rest) > noiseThreshold;
+    for (const { calls, served, rest } of replicaCounts)
       if (rest > MIN_UNEXPLAINED_SHARE * served && (hasUnexplainedCalls || rest > 3 * Math.sqrt(served)))
         shares.set(calls, rest / served);
   }
@@ -456,7 +470,7 @@ function scaledCalls(calls: ServedCalls, share: number): ServedCalls {
   };
 }
 
-function fromOutside({ calls, outsideShare }: Origin): Flow {
+function flowFromOutside({ calls, outsideShare }: CallOrigin): Flow {
   const { callsPerSecond, inFlight, failedShare } = rateOf([scaledCalls(calls, outsideShare)]);
   return { from: '', to: calls.nodeId, callsPerSecond, inFlight, failedShare, faultShare: faultShareOf([calls]) };
 }
@@ -466,18 +480,18 @@ function fromOutside({ calls, outsideShare }: Origin): Flow {
  * node id to the node, role or group under which the node is shown.
  */
 function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => string): readonly Flow[] {
-  const byPair = groupBy(
+  const flowsByPair = groupBy(
     parts.filter(({ callsPerSecond, inFlight }) => callsPerSecond + inFlight > 0),
     ({ from, to }) => `${endOf(from)}\n${endOf(to)}`,
   );
-  return [...byPair].map(([pair, flows]) => {
-    const [from, to] = pair.split('\n') as [string, string];
+  return [...flowsByPair].map(([pair, flows]) => {
+    const [fromEndpoint, toEndpoint] = pair.split('\n') as [string, string];
     const callsPerSecond = sumOf(flows, (flow) => flow.callsPerSecond);
     const meanOf = (share: 'failedShare' | 'faultShare'): number =>
       callsPerSecond === 0 ? 0 : sumOf(flows, (flow) => flow.callsPerSecond * flow[share]) / callsPerSecond;
     return {
-      from,
-      to,
+      from: fromEndpoint,
+      to: toEndpoint,
       callsPerSecond,
       inFlight: sumOf(flows, (flow) => flow.inFlight),
       failedShare: meanOf('failedShare'),
@@ -498,7 +512,7 @@ const TOTAL_TAG_CHARACTERS = 1_000_000;
 /** The characters that each tag is charged for its JSON syntax, in addition to its text. */
 const TAG_OVERHEAD_CHARACTERS = 8;
 const MAX_ROLE_CHARACTERS = 64;
-const NO_ROLE = 'nodes';
+const DEFAULT_ROLE_NAME = 'nodes';
 /**
  * A role is not split into more groups than this, because their headings would not fit the diagram.
  */

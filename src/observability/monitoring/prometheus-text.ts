@@ -18,9 +18,9 @@ export function prometheusText(server?: MonitoredServer): string {
  * counter ends in `_total`.
  */
 export function prometheusName({ name, kind, unit }: Pick<Metric, 'name' | 'kind' | 'unit'>): string {
-  const base = name.replaceAll('.', '_');
-  const suffix = UNIT_SUFFIXES[unit] ?? '';
-  return `${base}${base.endsWith(suffix) ? '' : suffix}${kind === 'counter' ? '_total' : ''}`;
+  const baseName = name.replaceAll('.', '_');
+  const unitSuffix = UNIT_SUFFIXES[unit] ?? '';
+  return `${baseName}${baseName.endsWith(unitSuffix) ? '' : unitSuffix}${kind === 'counter' ? '_total' : ''}`;
 }
 
 const UNIT_SUFFIXES: Readonly<Record<string, string>> = { s: '_seconds', By: '_bytes' };
@@ -32,10 +32,11 @@ function linesOf(name: string, { attributes, value }: MetricValue): readonly str
 }
 
 function histogramLines(name: string, labels: readonly string[], durations: Durations): readonly string[] {
-  const bucket = (le: string, count: number): string => `${name}_bucket${inBraces([...labels, `le="${le}"`])} ${count}`;
+  const bucketLine = (le: string, count: number): string =>
+    `${name}_bucket${inBraces([...labels, `le="${le}"`])} ${count}`;
   return [
-    ...BOUNDS_SECONDS.map((bound) => bucket(String(bound), durations.countUpTo(1000 * bound))),
-    bucket('+Inf', durations.count),
+    ...BUCKET_BOUNDS_SECONDS.map((bound) => bucketLine(String(bound), durations.countUpTo(1000 * bound))),
+    bucketLine('+Inf', durations.count),
     `${name}_sum${inBraces(labels)} ${durations.sumMs / 1000}`,
     `${name}_count${inBraces(labels)} ${durations.count}`,
   ];
@@ -46,7 +47,7 @@ function histogramLines(name: string, labels: readonly string[], durations: Dura
  * calls (5 ms to 10 s), plus five smaller ones, because most calls on a fast network take less than
  * 5 ms, plus larger ones up to ten minutes.
  */
-export const BOUNDS_SECONDS: readonly number[] = [
+export const BUCKET_BOUNDS_SECONDS: readonly number[] = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 16,
   25, 40, 63, 100, 160, 250, 400, 600,
 ];

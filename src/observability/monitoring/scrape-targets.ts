@@ -21,7 +21,7 @@ export class ScrapeTargets {
   readonly #server: MonitoredServer;
   readonly #localAdminAddress: HostPort;
   /** The nodes of the cluster as of the last refresh, by node id. */
-  #known = new Map<string, KnownNode>();
+  #knownNodes = new Map<string, KnownNode>();
   #pendingQueries: Promise<unknown> | undefined;
 
   constructor(server: MonitoredServer, adminAddress: string) {
@@ -37,12 +37,12 @@ export class ScrapeTargets {
     const { cluster, runtime } = this.#server;
     if (cluster === undefined) return;
     const now = runtime.clock.now();
-    this.#known = new Map(cluster.nodes().map((node) => [node.nodeId, this.#updateKnownNode(node, now)]));
-    const due = [...this.#known.values()].filter(
+    this.#knownNodes = new Map(cluster.nodes().map((node) => [node.nodeId, this.#updateKnownNode(node, now)]));
+    const nodesToQuery = [...this.#knownNodes.values()].filter(
       ({ node, adminAddress, nextQueryAt }) => isActive(node.state) && !adminAddress && nextQueryAt <= now,
     );
     this.#pendingQueries ??= Promise.all(
-      Array.from({ length: MAX_CONCURRENT_QUERIES }, () => this.#queryAdminAddresses(due, cluster.inspector)),
+      Array.from({ length: MAX_CONCURRENT_QUERIES }, () => this.#queryAdminAddresses(nodesToQuery, cluster.inspector)),
     ).finally(() => {
       this.#pendingQueries = undefined;
     });
@@ -55,55 +55,55 @@ export class ScrapeTargets {
    */
   list(host = ''): readonly ScrapeTarget[] {
     const { cluster, address = '', runtime } = this.#server;
-    const requested = parseAddress(host) ?? parseAddress(`${host}:80`) ?? this.#localAdminAddress;
-    if (cluster === undefined) return [{ targets: [this.#ownTarget(address, requested)], labels: {} }];
-    const known = [...this.#known.values()];
-    const active = known.filter(({ node }) => isActive(node.state));
+    const requestedAddress = parseAddress(host) ?? parseAddress(`${host}:80`) ?? this.#localAdminAddress;
+    if (cluster === undefined) return [{ targets: [this.#ownTarget(address, requestedAddress)], labels: {} }];
+    const knownNodes = [...this.#knownNodes.values()];
+    const activeNodes = knownNodes.filter(({ node }) => isActive(node.state));
     // Failed nodes stay listed for a while. A node on the other side of a network partition counts
     // as failed, but Prometheus may still reach it.
-    const failed = known.filter(
+    const failedNodes = knownNodes.filter(
       ({ node, lastActiveAt }) =>
         node.state === 'failed' && runtime.clock.now() - lastActiveAt < FAILED_NODE_RETENTION_MS,
     );
     // A new node may have taken over the address of a failed node. List each address once,
     // preferring the active node, so that its metrics are not counted twice.
-    const byTarget = new Map<string, ScrapeTarget>();
-    for (const each of [...active, ...failed]) {
-      const { node } = each;
+    const targetsByAddress = new Map<string, ScrapeTarget>();
+    for (const knownNode of [...activeNodes, ...failedNodes]) {
+      const { node } = knownNode;
       const target = node.isLocal
-        ? this.#ownTarget(node.address, requested, taggedPort(node))
-        : this.#targetOf(each, requested);
-      if (target === undefined || byTarget.has(target)) continue;
+        ? this.#ownTarget(node.address, requestedAddress, taggedPort(node))
+        : this.#targetOf(knownNode, requestedAddress);
+      if (target === undefined || targetsByAddress.has(target)) continue;
       const role = roleOf(node.tags);
-      byTarget.set(target, {
+      targetsByAddress.set(target, {
         targets: [target],
         labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) },
       });
     }
-    return [...byTarget.values()];
+    return [...targetsByAddress.values()];
   }
 
   #updateKnownNode(node: NodeInfo, now: number): KnownNode {
-    const earlier = this.#known.get(node.nodeId);
-    const known =
-      earlier?.node.epoch === node.epoch
-        ? earlier
+    const earlierEntry = this.#knownNodes.get(node.nodeId);
+    const knownNode =
+      earlierEntry?.node.epoch === node.epoch
+        ? earlierEntry
         : { node, lastActiveAt: node.lastContactMs ?? now, firstSeenAt: now, nextQueryAt: now };
-    known.node = node;
-    known.lastActiveAt = isActive(node.state)
+    knownNode.node = node;
+    knownNode.lastActiveAt = isActive(node.state)
       ? now
-      : Math.max(known.lastActiveAt, node.lastContactMs ?? known.lastActiveAt);
-    return known;
+      : Math.max(knownNode.lastActiveAt, node.lastContactMs ?? knownNode.lastActiveAt);
+    return knownNode;
   }
 
   async #queryAdminAddresses(queue: KnownNode[], inspector: NodeInspector): Promise<void> {
-    for (let known = queue.shift(); known !== undefined; known = queue.shift()) {
+    for (let knownNode = queue.shift(); knownNode !== undefined; knownNode = queue.shift()) {
       const now = this.#server.runtime.clock.now();
       // A node may open its admin port later, usually soon after joining. So query again with
       // exponential backoff: each pause is as long as the node has been known.
-      known.nextQueryAt = now + Math.min(Math.max(now - known.firstSeenAt, MIN_PAUSE_MS), MAX_PAUSE_MS);
+      knownNode.nextQueryAt = now + Math.min(Math.max(now - knownNode.firstSeenAt, MIN_PAUSE_MS), MAX_PAUSE_MS);
       try {
-        known.adminAddress = await inspector.adminAddress(known.node.nodeId);
+        knownNode.adminAddress = await inspector.adminAddress(knownNode.node.nodeId);
       } catch {
         // Until the node responds, its target is derived from its tags.
       }
@@ -127,14 +127,15 @@ export class ScrapeTargets {
   }
 
   #targetOf({ node, adminAddress }: KnownNode, requested: HostPort): string | undefined {
-    const bound = parseAddress(adminAddress ?? '');
+    const boundAddress = parseAddress(adminAddress ?? '');
     // A node that has not reported its admin port may still have one, because `enableAdmin` sets no
     // tag. This does not apply to a sidecar, which always announces its admin port in a tag.
     const mayHavePort = adminAddress === undefined && isActive(node.state) && !(SERVER_TAG in node.tags);
-    const port = taggedPort(node) ?? bound?.port ?? (mayHavePort ? this.#localAdminAddress.port : undefined);
+    const port = taggedPort(node) ?? boundAddress?.port ?? (mayHavePort ? this.#localAdminAddress.port : undefined);
     if (port === undefined) return undefined;
-    const host = bound?.port === port && !isLocalOnly(bound.host) ? bound.host : hostOf(node.address);
-    if (bound?.port !== port || !isLoopback(bound.host))
+    const host =
+      boundAddress?.port === port && !isLocalOnly(boundAddress.host) ? boundAddress.host : hostOf(node.address);
+    if (boundAddress?.port !== port || !isLoopback(boundAddress.host))
       return formatAddress(isLocalOnly(host) && !isLocalOnly(requested.host) ? requested.host : host, port);
     const { cluster } = this.#server;
     const isOnThisMachine = isLocalOnly(host) || host === hostOf(cluster?.node(cluster.localNodeId())?.address ?? '');

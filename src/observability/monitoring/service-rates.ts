@@ -1,5 +1,5 @@
 import type { CallReport, MadeCalls, NodeStatus, ServiceReport } from '../../cluster/admin/admin-protocol.ts';
-import { isModelRow, MODEL_SERVICE, PATH_TAG } from '../../cluster/admin/model-tags.ts';
+import { isModelRow, MODEL_SERVICE, PATH_TAG_PREFIX } from '../../cluster/admin/model-tags.ts';
 import { CAPACITY_TAG_PREFIX, capacityIn } from '../../cluster/admin/service-readings.ts';
 import { isActive } from '../../cluster/swim/node-info.ts';
 import type { UsageTotals } from '../../rpc/meters/model-usage.ts';
@@ -58,26 +58,26 @@ export function servicesBetween(before: CallReport, after: CallReport): readonly
         sumOf(methods, ({ active }) => active),
       ),
     );
-  const earlier = new Map(before.services?.map((service) => [service.name, service]));
-  const seconds = (after.atMs - before.atMs) / 1_000;
+  const earlierServices = new Map(before.services?.map((service) => [service.name, service]));
+  const elapsedSeconds = (after.atMs - before.atMs) / 1_000;
   return after.services.map(({ items, usage, ...service }) => {
-    const first = earlier.get(service.name);
-    const count = items - (first?.items ?? 0);
+    const earlierService = earlierServices.get(service.name);
+    const newItemCount = items - (earlierService?.items ?? 0);
     return {
       ...service,
-      itemsPerSecond: count > 0 && seconds > 0 ? count / seconds : 0,
-      ...(usage === undefined ? {} : { usage: usageBetween(first?.usage, usage) }),
+      itemsPerSecond: newItemCount > 0 && elapsedSeconds > 0 ? newItemCount / elapsedSeconds : 0,
+      ...(usage === undefined ? {} : { usage: usageBetween(earlierService?.usage, usage) }),
     };
   });
 }
 
 function usageBetween(before: UsageTotals | undefined, after: UsageTotals): UsageTotals {
-  const added = (name: keyof UsageTotals): number => Math.max(0, after[name] - (before?.[name] ?? 0));
+  const increaseOf = (name: keyof UsageTotals): number => Math.max(0, after[name] - (before?.[name] ?? 0));
   return {
-    requests: added('requests'),
-    failedRequests: added('failedRequests'),
-    runs: added('runs'),
-    failedRuns: added('failedRuns'),
+    requests: increaseOf('requests'),
+    failedRequests: increaseOf('failedRequests'),
+    runs: increaseOf('runs'),
+    failedRuns: increaseOf('failedRuns'),
   };
 }
 
@@ -89,30 +89,30 @@ function usageBetween(before: UsageTotals | undefined, after: UsageTotals): Usag
 export function servicesOfNodes(
   nodes: readonly NodeStatus[],
   reported: ReadonlyMap<string, readonly NodeService[]>,
-  made: readonly CallsTo[],
+  made: readonly CallsToNode[],
 ): ReadonlyMap<string, readonly NodeService[]> {
-  const callsTo = groupBy(made, ({ to }) => to);
-  const active = nodes.filter(({ state }) => isActive(state));
+  const callsByDestination = groupBy(made, ({ to }) => to);
+  const activeNodes = nodes.filter(({ state }) => isActive(state));
   return new Map(
-    active.map((node) => {
-      const calls = groupBy(callsTo.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
+    activeNodes.map((node) => {
+      const callsByService = groupBy(callsByDestination.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
       const services =
         reported.get(node.nodeId) ??
-        [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => partialService(name, 0));
-      const completed = services.map((service) =>
-        withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node),
+        [...new Set([...taggedServices(node), ...callsByService.keys()])].map((name) => partialService(name, 0));
+      const completedServices = services.map((service) =>
+        withTaggedCapacity(withCallsTo(service, callsByService.get(service.name) ?? []), node),
       );
-      return [node.nodeId, [...completed, ...pathRows(completed, node)]];
+      return [node.nodeId, [...completedServices, ...pathRows(completedServices, node)]];
     }),
   );
 }
 
-type CallsTo = Pick<MadeCalls, 'to' | 'method' | 'active'>;
+type CallsToNode = Pick<MadeCalls, 'to' | 'method' | 'active'>;
 
 /** Sums each service over all nodes, and returns the results sorted by service name. */
 export function serviceRates(servicesByNode: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
-  const byName = groupBy(withoutEjectedSlots(servicesByNode), ({ name }) => name);
-  return [...byName]
+  const servicesByName = groupBy(withoutEjectedSlots(servicesByNode), ({ name }) => name);
+  return [...servicesByName]
     .map(([name, parts]) => serviceRate(name, parts))
     .sort((a, b) => a.name.localeCompare(b.name, 'en'));
 }
@@ -138,10 +138,11 @@ export function ejectedWorkers(
  * waiting, because no other row counts those requests.
  */
 export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
-  const models = rates.filter(({ name }) => isModelRow(name));
-  const waiting = rates.find(({ name }) => name === MODEL_SERVICE)?.waitingCalls ?? 0;
-  const isRepeated = models.length > 0 && waiting <= sumOf(models, ({ waitingCalls }) => waitingCalls);
-  return isRepeated ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
+  const modelRates = rates.filter(({ name }) => isModelRow(name));
+  const relayWaitingCalls = rates.find(({ name }) => name === MODEL_SERVICE)?.waitingCalls ?? 0;
+  const isRelayRowRedundant =
+    modelRates.length > 0 && relayWaitingCalls <= sumOf(modelRates, ({ waitingCalls }) => waitingCalls);
+  return isRelayRowRedundant ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
 }
 
 /**
@@ -149,7 +150,7 @@ export function withoutRelayRow(rates: readonly ServiceRate[]): readonly Service
  * free slots.
  */
 function withoutEjectedSlots(servicesByNode: ReadonlyMap<string, readonly NodeService[]>): readonly NodeService[] {
-  const keys = new Set(
+  const ejectedKeys = new Set(
     [...servicesByNode.values()]
       .flat()
       .flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)),
@@ -157,29 +158,31 @@ function withoutEjectedSlots(servicesByNode: ReadonlyMap<string, readonly NodeSe
   return [...servicesByNode].flatMap(([nodeId, services]) =>
     services.map((service) => {
       const { name, capacity, usedSlots = 0 } = service;
-      const isEjected = keys.has(`${nodeId}\n${isModelRow(name) ? MODEL_SERVICE : name}`);
+      const isEjected = ejectedKeys.has(`${nodeId}\n${isModelRow(name) ? MODEL_SERVICE : name}`);
       return isEjected && capacity !== undefined ? { ...service, capacity: Math.min(capacity, usedSlots) } : service;
     }),
   );
 }
 
 function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
-  const serving = parts.filter(({ usedSlots }) => usedSlots !== undefined);
-  const limited = serving.filter(({ capacity }) => capacity !== undefined);
+  const servingNodes = parts.filter(({ usedSlots }) => usedSlots !== undefined);
+  const nodesWithCapacity = servingNodes.filter(({ capacity }) => capacity !== undefined);
   // A gateway may offer a service under the same name as the workers behind it. If some nodes have
   // a capacity, only those count as workers, so that forwarded calls are not counted twice.
-  const workers = limited.length > 0 ? limited : serving;
+  const workers = nodesWithCapacity.length > 0 ? nodesWithCapacity : servingNodes;
   const callerFirstItemsMs = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
   const firstItemsMs = (
     callerFirstItemsMs.length > 0 ? callerFirstItemsMs : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)
   ).sort((a, b) => a - b);
   const percentile = (share: number): number => firstItemsMs[Math.ceil(share * firstItemsMs.length) - 1] as number;
-  const total = (count: keyof UsageTotals): number => sumOf(parts, ({ usage }) => usage?.[count] ?? 0);
+  const totalUsage = (count: keyof UsageTotals): number => sumOf(parts, ({ usage }) => usage?.[count] ?? 0);
   return {
     name,
     workers: workers.length,
     usedSlots: sumOf(workers, ({ usedSlots = 0 }) => usedSlots),
-    ...(limited.length === workers.length ? { capacity: sumOf(workers, ({ capacity = 0 }) => capacity) } : {}),
+    ...(nodesWithCapacity.length === workers.length
+      ? { capacity: sumOf(workers, ({ capacity = 0 }) => capacity) }
+      : {}),
     waitingCalls: sumOf(parts, ({ waitingCalls }) => waitingCalls),
     longestWaitMs: parts.reduce((longest, { longestWaitMs }) => Math.max(longest, longestWaitMs), 0),
     ...(firstItemsMs.length === 0 ? {} : { firstItemP50Ms: percentile(0.5), firstItemP99Ms: percentile(0.99) }),
@@ -188,8 +191,10 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
       [...workers, ...parts.filter(({ usedSlots }) => usedSlots === undefined)],
       ({ itemsPerSecond }) => itemsPerSecond,
     ),
-    ...(total('runs') > 0 ? { failedShare: total('failedRuns') / total('runs') } : {}),
-    ...(total('requests') > 0 ? { failedRequestShare: total('failedRequests') / total('requests') } : {}),
+    ...(totalUsage('runs') > 0 ? { failedShare: totalUsage('failedRuns') / totalUsage('runs') } : {}),
+    ...(totalUsage('requests') > 0
+      ? { failedRequestShare: totalUsage('failedRequests') / totalUsage('requests') }
+      : {}),
   };
 }
 
@@ -200,9 +205,9 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
 function pathRows(services: readonly NodeService[], { tags }: NodeStatus): readonly NodeService[] {
   const { usedSlots, capacity } = services.find(({ name }) => name === MODEL_SERVICE) ?? {};
   if (usedSlots === undefined) return [];
-  const reported = new Set(services.map(({ name }) => name));
+  const reportedNames = new Set(services.map(({ name }) => name));
   return Object.keys(tags)
-    .filter((key) => key.startsWith(PATH_TAG) && !reported.has(key))
+    .filter((key) => key.startsWith(PATH_TAG_PREFIX) && !reportedNames.has(key))
     .map((name) => ({ ...partialService(name, usedSlots), ...(capacity === undefined ? {} : { capacity }) }));
 }
 
@@ -212,9 +217,9 @@ function taggedServices({ tags }: NodeStatus): readonly string[] {
   );
 }
 
-function withCallsTo(service: NodeService, calls: readonly CallsTo[]): NodeService {
-  const sent = sumOf(calls, ({ active }) => active);
-  return service.isPartial ? { ...service, usedSlots: Math.max(service.usedSlots ?? 0, sent) } : service;
+function withCallsTo(service: NodeService, calls: readonly CallsToNode[]): NodeService {
+  const activeCallCount = sumOf(calls, ({ active }) => active);
+  return service.isPartial ? { ...service, usedSlots: Math.max(service.usedSlots ?? 0, activeCallCount) } : service;
 }
 
 function withTaggedCapacity(service: NodeService, { tags }: NodeStatus): NodeService {

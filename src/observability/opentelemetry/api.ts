@@ -1,6 +1,6 @@
 import * as api from '@opentelemetry/api';
 
-const NAME = '@opentelemetry/api';
+const API_PACKAGE_NAME = '@opentelemetry/api';
 
 /**
  * The OpenTelemetry API. It is an optional peer dependency, and only this file loads it. If RpcNet
@@ -14,11 +14,12 @@ export { api };
  * for the copy that RpcNet loaded. In that case all spans are silently dropped.
  */
 export function apiVersionConflict(): string | undefined {
-  const registered = (globalThis as unknown as Record<symbol, GlobalRegistration | undefined>)[
+  const globalRegistration = (globalThis as unknown as Record<symbol, GlobalRegistration | undefined>)[
     Symbol.for('opentelemetry.js.api.1')
   ];
-  if (registered?.trace === undefined || registered.trace === api.trace.getTracerProvider()) return undefined;
-  return `calls are not traced: the OpenTelemetry SDK uses ${NAME} ${registered.version}, but RpcNet found a newer one; install only one (npm ls ${NAME})`;
+  if (globalRegistration?.trace === undefined || globalRegistration.trace === api.trace.getTracerProvider())
+    return undefined;
+  return `calls are not traced: the OpenTelemetry SDK uses ${API_PACKAGE_NAME} ${globalRegistration.version}, but RpcNet found a newer one; install only one (npm ls ${API_PACKAGE_NAME})`;
 }
 
 /** The global object through which all copies of the OpenTelemetry API share their providers. */

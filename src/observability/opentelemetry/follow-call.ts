@@ -26,29 +26,29 @@ export interface CallFollower {
 
 /** Passes an intercepted call to `next`, counts its streamed messages, and reports when it ends. */
 export async function followCall(call: InterceptedCall, next: Next, { run, onEnd }: CallFollower): Promise<unknown> {
-  const streamed: StreamedMessages = {};
+  const streamedMessages: StreamedMessages = {};
   let hasEnded = false;
-  const end = (error?: unknown): void => {
-    if (!hasEnded) onEnd(error, streamed);
+  const endCall = (error?: unknown): void => {
+    if (!hasEnded) onEnd(error, streamedMessages);
     hasEnded = true;
   };
   try {
-    const response = await run(() => next(withCountedRequests(call, streamed)));
+    const response = await run(() => next(withCountedRequests(call, streamedMessages)));
     if (!isStream(response)) {
-      end();
+      endCall();
       return response;
     }
-    let responses = 0;
-    streamed.responses = responses;
+    let responseCount = 0;
+    streamedMessages.responses = responseCount;
     return watchItems(response, {
       run,
       onItem: () => {
-        streamed.responses = ++responses;
+        streamedMessages.responses = ++responseCount;
       },
-      onEnd: end,
+      onEnd: endCall,
     });
   } catch (error) {
-    end(error);
+    endCall(error);
     throw error;
   }
 }
@@ -61,17 +61,17 @@ export async function followCall(call: InterceptedCall, next: Next, { run, onEnd
 function withCountedRequests(call: InterceptedCall, streamed: StreamedMessages): InterceptedCall {
   const { kind } = call.method;
   if (kind === 'unary' || kind === 'serverStreaming') return call;
-  let requests = 0;
-  streamed.requests = requests;
-  const counted = (): AsyncIterable<unknown> =>
+  let requestCount = 0;
+  streamed.requests = requestCount;
+  const countedRequests = (): AsyncIterable<unknown> =>
     watchItems(call.request as AsyncIterable<unknown>, {
       run: (task) => task(),
       onItem: () => {
-        streamed.requests = ++requests;
+        streamed.requests = ++requestCount;
       },
       onEnd: () => undefined,
     });
-  return { ...call, request: isReplayable(call.request) ? toRequests(counted) : counted() };
+  return { ...call, request: isReplayable(call.request) ? toRequests(countedRequests) : countedRequests() };
 }
 
 interface ItemWatcher {
@@ -91,11 +91,11 @@ function watchItems(
 ): AsyncIterableIterator<unknown> {
   keepErrors(items);
   let iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
-  const open = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= iteratorOf(items));
+  const openIterator = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= iteratorOf(items));
   return {
     async next() {
       try {
-        const result = await run(() => open().next());
+        const result = await run(() => openIterator().next());
         if (result.done) onEnd();
         else onItem();
         return result;
@@ -108,7 +108,7 @@ function watchItems(
       onEnd(new RpcError('CANCELLED', 'The reader left the stream'));
       // Do not close an unread request stream that belongs to a call which is still running. An
       // outer interceptor may yet send those requests, and that call closes the stream itself.
-      if (iterator !== undefined || !isHeld(items)) await open().return?.();
+      if (iterator !== undefined || !isHeld(items)) await openIterator().return?.();
       return { value: undefined, done: true };
     },
     [Symbol.asyncIterator]() {

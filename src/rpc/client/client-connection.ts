@@ -49,22 +49,22 @@ export class ClientConnection {
   readonly #options: ConnectionOptions;
   readonly #owner: ConnectionOwner;
   /** The connection that new calls go to. */
-  #current: ClientCalls | undefined;
+  #currentConnection: ClientCalls | undefined;
   /**
    * The connection of the current attempt, from its first byte until the server's HELLO arrives.
    */
-  #opening: { readonly calls: ClientCalls; readonly opened: Promise<ClientCalls> } | undefined;
+  #openingConnection: { readonly calls: ClientCalls; readonly opened: Promise<ClientCalls> } | undefined;
   /** Every connection that is not closed, draining ones included. */
   readonly #connections = new Set<ClientCalls>();
   /** Aborts the current connection attempt. Undefined if no attempt is running. */
-  #attempt: AbortController | undefined;
+  #attemptController: AbortController | undefined;
   #retryTimer: ScheduledTask | undefined;
   /**
    * The timer for the warning that connecting takes long. Set from the first attempt until there is
    * a connection.
    */
   #warningTimer: ScheduledTask | undefined;
-  #failures = 0;
+  #failureCount = 0;
   #lastError: RpcError | undefined;
   #lastFailureAt = 0;
   #openedAt = 0;
@@ -77,14 +77,14 @@ export class ClientConnection {
   }
 
   get state(): 'idle' | 'connecting' | 'open' {
-    if (this.#current?.isUsable) return 'open';
-    return this.#attempt || this.#retryTimer ? 'connecting' : 'idle';
+    if (this.#currentConnection?.isUsable) return 'open';
+    return this.#attemptController || this.#retryTimer ? 'connecting' : 'idle';
   }
 
   /** The connection for a new call, if one is open and is known to work. */
   get usable(): ClientCalls | undefined {
-    const current = this.#current;
-    return current?.isUsable && !current.isStale ? current : undefined;
+    const currentConnection = this.#currentConnection;
+    return currentConnection?.isUsable && !currentConnection.isStale ? currentConnection : undefined;
   }
 
   /**
@@ -92,7 +92,7 @@ export class ClientConnection {
    * check first.
    */
   get current(): ClientCalls | undefined {
-    return this.#current;
+    return this.#currentConnection;
   }
 
   /**
@@ -100,7 +100,9 @@ export class ClientConnection {
    * attempt to replace the connection has begun.
    */
   get checkedCapacity(): number {
-    return this.#current?.isUsable && !this.#attempt ? (this.#current.connection.hello?.maxCalls ?? 0) : 0;
+    return this.#currentConnection?.isUsable && !this.#attemptController
+      ? (this.#currentConnection.connection.hello?.maxCalls ?? 0)
+      : 0;
   }
 
   /**
@@ -108,7 +110,7 @@ export class ClientConnection {
    * be sent together with HELLO.
    */
   get opening(): ClientCalls | undefined {
-    return this.#opening?.calls;
+    return this.#openingConnection?.calls;
   }
 
   /** The reason why the last connection attempt failed, for use in error messages. */
@@ -118,9 +120,9 @@ export class ClientConnection {
 
   /** The number of calls in flight on all connections, including draining ones. */
   get inFlight(): number {
-    let sum = 0;
-    for (const connection of this.#connections) sum += connection.inFlight;
-    return sum;
+    let inFlightCount = 0;
+    for (const connection of this.#connections) inFlightCount += connection.inFlight;
+    return inFlightCount;
   }
 
   /**
@@ -128,12 +130,14 @@ export class ClientConnection {
    * already running. The attempt may take `timeoutFactor` times `connectTimeoutMs`.
    */
   connectNow(timeoutFactor = 1): void {
-    if (this.#attempt || this.#isClosed) return;
+    if (this.#attemptController || this.#isClosed) return;
     this.#cancelRetry();
-    this.#warningTimer ??= this.#options.runtime.clock.schedule(WARN_AFTER_MS, () => this.#warn(), { unref: true });
-    const attempt = new AbortController();
-    this.#attempt = attempt;
-    this.#open(attempt.signal, timeoutFactor * this.#options.settings.connectTimeoutMs).then(
+    this.#warningTimer ??= this.#options.runtime.clock.schedule(WARN_AFTER_MS, () => this.#warnNotConnected(), {
+      unref: true,
+    });
+    const attemptController = new AbortController();
+    this.#attemptController = attemptController;
+    this.#openConnection(attemptController.signal, timeoutFactor * this.#options.settings.connectTimeoutMs).then(
       (connection) => this.#attemptSucceeded(connection),
       (error: unknown) => this.#attemptFailed(RpcError.from(error, 'UNAVAILABLE')),
     );
@@ -145,7 +149,7 @@ export class ClientConnection {
    * There is no warning with `whenDisconnected: 'fail'`, because those calls fail with the attempt,
    * and their caller then sees the error or tries another server.
    */
-  #warn(): void {
+  #warnNotConnected(): void {
     if (this.#owner.isWaiting && this.#options.settings.whenDisconnected === 'wait') {
       const message = 'could not connect yet, still trying: check that the server runs and its address is right';
       this.#options.runtime.logger.warn(message, { address: this.address, reason: this.lastFailure });
@@ -164,13 +168,13 @@ export class ClientConnection {
    * attempts failed.
    */
   connectSoon(): void {
-    if (this.#attempt || this.#retryTimer || this.#isClosed) return;
-    if (this.#current?.isUsable) return this.#checkLiveness(this.#current);
+    if (this.#attemptController || this.#retryTimer || this.#isClosed) return;
+    if (this.#currentConnection?.isUsable) return this.#checkLiveness(this.#currentConnection);
     const { clock, random, logger } = this.#options.runtime;
     const pauseMs =
-      this.#failures === 0
+      this.#failureCount === 0
         ? 0
-        : this.#lastFailureAt + backoffMs(this.#failures, RECONNECT_BACKOFF, random) - clock.now();
+        : this.#lastFailureAt + backoffMs(this.#failureCount, RECONNECT_BACKOFF, random) - clock.now();
     if (pauseMs <= 0) return this.connectNow();
     logger.debug('connecting again after a pause', {
       address: this.address,
@@ -191,7 +195,7 @@ export class ClientConnection {
    */
   #checkLiveness(connection: ClientCalls): void {
     connection.connection.liveness.ask(() => {
-      if (this.#current !== connection) return;
+      if (this.#currentConnection !== connection) return;
       this.#cancelRetry();
       this.#owner.connected(connection);
     });
@@ -218,7 +222,7 @@ export class ClientConnection {
     this.#isClosed = true;
     this.#retryTimer?.cancel();
     this.#cancelWarning();
-    this.#attempt?.abort(error);
+    this.#attemptController?.abort(error);
     for (const connection of [...this.#connections]) connection.close('the client was closed');
   }
 
@@ -227,11 +231,11 @@ export class ClientConnection {
    * transport has connected. In that case, this method tries the other addresses to which the host
    * name resolves.
    */
-  async #open(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
+  async #openConnection(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
     const { clock } = this.#options.runtime;
     const startedAt = clock.now();
     const remainingMs = (): number => Math.max(1, connectTimeoutMs - (clock.now() - startedAt));
-    const excluded: string[] = [];
+    const excludedAddresses: string[] = [];
     let connection = await this.#dial(signal, { connectTimeoutMs }, remainingMs);
     const furtherAddressTimeoutMs = FURTHER_ADDRESS_MS + 2 * (clock.now() - startedAt);
     for (;;) {
@@ -241,22 +245,25 @@ export class ClientConnection {
         const { address } = connection.peer;
         const { code } = RpcError.from(error);
         if (code === 'UNAUTHENTICATED' && this.#canRetryOverTls(connection)) {
-          this.#opening = undefined;
-          const limits = { connectTimeoutMs: Math.ceil(remainingMs()), isRefusedOverQuic: true };
+          this.#openingConnection = undefined;
+          const dialLimits = { connectTimeoutMs: Math.ceil(remainingMs()), isRefusedOverQuic: true };
           return await this.#completeHandshake(
-            await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error)),
+            await this.#dial(signal, dialLimits, remainingMs).catch(() => Promise.reject(error)),
             signal,
             remainingMs,
           );
         }
         const isRefused = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
-        if (!isRefused || address === this.address || excluded.includes(address)) throw error;
-        excluded.push(address);
-        this.#opening = undefined;
+        if (!isRefused || address === this.address || excludedAddresses.includes(address)) throw error;
+        excludedAddresses.push(address);
+        this.#openingConnection = undefined;
         // The timeout for a further address is short. Otherwise an address that does not respond
         // would delay the next attempt at the server that has just refused the client.
-        const limits = { connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherAddressTimeoutMs)), excluded };
-        connection = await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error));
+        const dialLimits = {
+          connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherAddressTimeoutMs)),
+          excluded: excludedAddresses,
+        };
+        connection = await this.#dial(signal, dialLimits, remainingMs).catch(() => Promise.reject(error));
       }
     }
   }
@@ -278,19 +285,19 @@ export class ClientConnection {
   ): Promise<Connection> {
     const { transport, settings } = this.#options;
     const { ca, cert, key, serverName, idleTimeoutMs } = settings;
-    const tls = {
+    const tlsOptions = {
       ...(ca === undefined ? {} : { ca }),
       ...(cert === undefined ? {} : { cert }),
       ...(key === undefined ? {} : { key }),
     };
-    const onEarly = (connection: Connection): void => {
+    const onEarlyConnection = (connection: Connection): void => {
       // A failure of this early handshake can be ignored here, because it is reported again after
       // the transport has connected.
-      if (this.#opening === undefined) this.#handshake(connection, remainingMs()).catch(() => undefined);
+      if (this.#openingConnection === undefined) this.#handshake(connection, remainingMs()).catch(() => undefined);
     };
     return transport.connect(
       this.address,
-      { ...tls, ...limits, alpn: ALPN, serverName, idleTimeoutMs, onEarly },
+      { ...tlsOptions, ...limits, alpn: ALPN, serverName, idleTimeoutMs, onEarly: onEarlyConnection },
       signal,
     );
   }
@@ -304,7 +311,7 @@ export class ClientConnection {
       connection.close(CloseCode.NORMAL, 'the client was closed');
       throw RpcError.from(signal.reason, 'CANCELLED');
     }
-    if (this.#opening?.calls.connection.transport === connection) return this.#opening.opened;
+    if (this.#openingConnection?.calls.connection.transport === connection) return this.#openingConnection.opened;
     this.#abortHandshake('another connection was faster');
     try {
       return await this.#handshake(connection, remainingMs());
@@ -318,42 +325,42 @@ export class ClientConnection {
 
   /** Sends HELLO. The connection is open when the server's HELLO has come back. */
   async #handshake(connection: Connection, helloTimeoutMs: number): Promise<ClientCalls> {
-    const opened = new Deferred<ClientCalls>();
+    const handshakeDone = new Deferred<ClientCalls>();
     const { settings, runtime } = this.#options;
     // `calls` stays undefined if the connection closed before the handshake began. `onClosed` is
     // still called later in that case.
-    let calls: ClientCalls | undefined;
+    let clientCalls: ClientCalls | undefined;
     let recordClose: (() => void) | undefined;
     const events: ClientConnectionEvents = {
       onOpen: () => {
-        if (calls === undefined) return;
+        if (clientCalls === undefined) return;
         recordClose = runtime.meter.connections.opened(connection);
         runtime.logger.debug('connected', { address: this.address, transport: connection.protocol });
-        opened.resolve(calls);
+        handshakeDone.resolve(clientCalls);
       },
       onCallEnded: () => this.#owner.callEnded(),
       onDraining: (reason) =>
-        calls &&
-        this.#onConnectionDropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
+        clientCalls &&
+        this.#onConnectionDropped(clientCalls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
       onClosed: (error, info) => {
-        if (calls === undefined) return;
+        if (clientCalls === undefined) return;
         recordClose?.();
         if (recordClose) runtime.logger.debug('a connection has ended', { address: this.address, reason: info.reason });
-        this.#connections.delete(calls);
-        this.#onConnectionDropped(calls);
-        opened.reject(error);
+        this.#connections.delete(clientCalls);
+        this.#onConnectionDropped(clientCalls);
+        handshakeDone.reject(error);
       },
     };
-    calls = new ClientCalls(connection, events, {
+    clientCalls = new ClientCalls(connection, events, {
       settings: { ...settings, helloTimeoutMs },
       environment: runtime,
       traffic: runtime.meter.connections,
     });
-    if (calls.connection.closed) throw calls.connection.closed;
-    this.#connections.add(calls);
-    this.#opening = { calls, opened: opened.promise };
-    this.#owner.opening(calls);
-    return await opened.promise;
+    if (clientCalls.connection.closed) throw clientCalls.connection.closed;
+    this.#connections.add(clientCalls);
+    this.#openingConnection = { calls: clientCalls, opened: handshakeDone.promise };
+    this.#owner.opening(clientCalls);
+    return await handshakeDone.promise;
   }
 
   /**
@@ -361,33 +368,33 @@ export class ClientConnection {
    * HELLO are resent on the next connection.
    */
   #abortHandshake(reason: string): void {
-    this.#opening?.calls.connection.close(CloseCode.NO_HELLO, reason);
-    this.#opening = undefined;
+    this.#openingConnection?.calls.connection.close(CloseCode.NO_HELLO, reason);
+    this.#openingConnection = undefined;
   }
 
   #attemptSucceeded(connection: ClientCalls): void {
     this.#cancelWarning();
-    this.#attempt = undefined;
-    this.#opening = undefined;
+    this.#attemptController = undefined;
+    this.#openingConnection = undefined;
     this.#openedAt = this.#options.runtime.clock.now();
     // If the server is already shutting down, the attempt counts as a failure, so that the backoff
     // is not reset.
     if (!connection.isUsable) this.#recordFailure(new RpcError('UNAVAILABLE', `${this.address} is going away`));
     else {
-      this.#failures = 0;
+      this.#failureCount = 0;
       this.#lastError = undefined;
     }
     // A previous connection that failed its liveness check gets no new calls. It is not closed yet,
     // because its calls in flight may still succeed.
-    this.#current?.retire();
-    this.#current = connection;
+    this.#currentConnection?.retire();
+    this.#currentConnection = connection;
     this.#notifyOwner(this.#lastError);
     this.#owner.connected(connection);
   }
 
   #attemptFailed(error: RpcError): void {
     this.#abortHandshake(error.message);
-    this.#attempt = undefined;
+    this.#attemptController = undefined;
     this.#recordFailure(error);
     const { meter, logger } = this.#options.runtime;
     meter.connections.ended(error.code);
@@ -398,7 +405,7 @@ export class ClientConnection {
   }
 
   #recordFailure(error: RpcError): void {
-    this.#failures++;
+    this.#failureCount++;
     this.#lastError = error;
     this.#lastFailureAt = this.#options.runtime.clock.now();
   }
@@ -409,10 +416,11 @@ export class ClientConnection {
    * backoff the client would reconnect to it in a tight loop.
    */
   #onConnectionDropped(connection: ClientCalls, drained?: RpcError): void {
-    if (this.#current !== connection) return;
+    if (this.#currentConnection !== connection) return;
     const reason = drained ?? this.#whyNotUsable();
-    this.#current = undefined;
-    if (drained && this.#options.runtime.clock.now() - this.#openedAt < STABLE_MS) this.#recordFailure(drained);
+    this.#currentConnection = undefined;
+    if (drained && this.#options.runtime.clock.now() - this.#openedAt < STABLE_CONNECTION_MS)
+      this.#recordFailure(drained);
     if (this.#owner.isWaiting) {
       this.#cancelRetry();
       this.connectSoon();
@@ -425,8 +433,8 @@ export class ClientConnection {
    * connection is usable, or if there is none.
    */
   #whyNotUsable(): RpcError | undefined {
-    if (!this.#current || this.#current.isUsable) return undefined;
-    return this.#current.connection.closed ?? new RpcError('UNAVAILABLE', `${this.address} is going away`);
+    if (!this.#currentConnection || this.#currentConnection.isUsable) return undefined;
+    return this.#currentConnection.connection.closed ?? new RpcError('UNAVAILABLE', `${this.address} is going away`);
   }
 
   #notifyOwner(error: RpcError | undefined): void {
@@ -448,6 +456,6 @@ const WARN_AFTER_MS = 2_000;
  * A connection that drains after being open for at least this long does not count as a failed
  * attempt.
  */
-const STABLE_MS = 1_000;
+const STABLE_CONNECTION_MS = 1_000;
 
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 2_000, jitter: 0.2 };

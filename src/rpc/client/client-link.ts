@@ -23,15 +23,15 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   readonly #settings: ClientSettings;
   /** @internal */
   readonly runtime: Runtime;
-  readonly #comparisons: LayoutComparisons;
+  readonly #layoutComparisons: LayoutComparisons;
   /** Calls that wait for a connection. */
-  readonly #waiting = new Map<Deferred<ClientCalls>, OutgoingCall>();
+  readonly #waitingCalls = new Map<Deferred<ClientCalls>, OutgoingCall>();
   /** Calls that wait for one of the connection's `maxCalls` slots, in order. */
   readonly #slotQueue = new LinkedList<SlotWaiter>();
-  #slotWaiters = 0;
+  #slotWaiterCount = 0;
   /** Callers of {@link connect} that wait for the outcome of one attempt. */
-  readonly #connecting = new Set<Deferred<ClientCalls>>();
-  readonly #listeners = new Set<{ readonly notify: (change: ClientStateChange) => void }>();
+  readonly #connectWaiters = new Set<Deferred<ClientCalls>>();
+  readonly #stateListeners = new Set<{ readonly notify: (change: ClientStateChange) => void }>();
   readonly #pendingStateChanges: ClientStateChange[] = [];
   #isNotifying = false;
   #lastState: ClientState = 'idle';
@@ -43,7 +43,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#connection = new ClientConnection(address, options, this);
     this.#settings = options.settings;
     this.runtime = options.runtime;
-    this.#comparisons = new LayoutComparisons(options.runtime.clock, this);
+    this.#layoutComparisons = new LayoutComparisons(options.runtime.clock, this);
   }
 
   get state(): ClientState {
@@ -53,7 +53,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   /** The connection on which a new call can be sent right now, if there is one. */
   get usable(): ClientCalls | undefined {
     const connection = this.#connection.usable;
-    return connection === undefined || this.#mustQueue(connection, this.#slotWaiters) ? undefined : connection;
+    return connection === undefined || this.#mustQueue(connection, this.#slotWaiterCount) ? undefined : connection;
   }
 
   /**
@@ -65,7 +65,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** Calls of this client that have not ended: in flight, or waiting for a connection or a slot. */
   get inFlight(): number {
-    return this.#waiting.size + this.#slotWaiters + this.#connection.inFlight;
+    return this.#waitingCalls.size + this.#slotWaiterCount + this.#connection.inFlight;
   }
 
   /**
@@ -77,7 +77,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   get isWaiting(): boolean {
-    return this.#waiting.size > 0;
+    return this.#waitingCalls.size > 0;
   }
 
   /** The reason why the last connection attempt failed, for use in error messages. */
@@ -111,10 +111,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   async #connectNow(timeoutFactor = 1): Promise<ClientCalls> {
-    const outcome = new Deferred<ClientCalls>();
-    this.#connecting.add(outcome);
+    const attemptOutcome = new Deferred<ClientCalls>();
+    this.#connectWaiters.add(attemptOutcome);
     this.#connection.connectNow(timeoutFactor);
-    return await outcome.promise;
+    return await attemptOutcome.promise;
   }
 
   /**
@@ -130,23 +130,23 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
     const { clock } = this.runtime;
     const signal = abandoned ?? signalOf(options);
-    const limit = {
+    const waitLimit = {
       signal,
       deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs),
     };
-    if (call.restarts > 1) await this.#backOff(call.restarts - 1, limit);
+    if (call.restarts > 1) await this.#backOff(call.restarts - 1, waitLimit);
     if (signal?.aborted) throw abortError(method.name, signal);
     for (let lostConnections = 0, hasQueued = false; ; ) {
-      const connection = this.#connection.usable ?? (await this.#waitForConnection(call, limit));
+      const connection = this.#connection.usable ?? (await this.#waitForConnection(call, waitLimit));
       if (!connection.accepts(call)) continue;
-      if (this.#mustQueue(connection, hasQueued ? 0 : this.#slotWaiters)) {
-        await this.#waitForSlot(connection, method.name, limit);
+      if (this.#mustQueue(connection, hasQueued ? 0 : this.#slotWaiterCount)) {
+        await this.#waitForSlot(connection, method.name, waitLimit);
         hasQueued = true;
         continue;
       }
       if (connection.mustCompare(method)) {
-        await this.#comparisons.compare(connection, method, limit);
-        if (!connection.isUsable && ++lostConnections > 1) await this.#backOff(lostConnections - 1, limit);
+        await this.#layoutComparisons.compare(connection, method, waitLimit);
+        if (!connection.isUsable && ++lostConnections > 1) await this.#backOff(lostConnections - 1, waitLimit);
         continue;
       }
       if (deadlineAt === Number.POSITIVE_INFINITY) return begin({ connection, timeoutMs: 0 });
@@ -179,7 +179,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const { clock } = this.runtime;
     const waiter: SlotWaiter = { wakeUp: new Deferred(), list: undefined, previous: undefined, next: undefined };
     this.#slotQueue.push(waiter);
-    this.#slotWaiters++;
+    this.#slotWaiterCount++;
     try {
       while (this.#slotQueue.first !== waiter || (connection.isFull && connection.isUsable)) {
         const outcome = await waitFor(waiter.wakeUp.promise, { clock, signal, ms: deadlineAt - clock.now() });
@@ -189,7 +189,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       }
     } finally {
       this.#slotQueue.remove(waiter);
-      this.#slotWaiters--;
+      this.#slotWaiterCount--;
       this.callEnded();
     }
   }
@@ -209,9 +209,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** Calls `listener` after every change of the state. Returns a function that unsubscribes it. */
   onStateChange(listener: (change: ClientStateChange) => void): () => void {
-    const entry = { notify: AsyncResource.bind(listener) };
-    this.#listeners.add(entry);
-    return () => void this.#listeners.delete(entry);
+    const listenerEntry = { notify: AsyncResource.bind(listener) };
+    this.#stateListeners.add(listenerEntry);
+    return () => void this.#stateListeners.delete(listenerEntry);
   }
 
   /**
@@ -223,42 +223,42 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#isClosed = true;
     this.#closeReason = reason;
     const error = this.#closedError();
-    rejectAll(this.#connecting, error);
-    rejectAll(this.#waiting, error);
+    rejectAll(this.#connectWaiters, error);
+    rejectAll(this.#waitingCalls, error);
     if (reason !== undefined) this.#connection.cancelCalls(reason);
     this.#connection.close(error);
     this.changed(undefined);
   }
 
   opening(connection: ClientCalls): void {
-    for (const [waiter, call] of this.#waiting) {
+    for (const [waiter, call] of this.#waitingCalls) {
       if (!connection.accepts(call)) continue;
-      this.#waiting.delete(waiter);
+      this.#waitingCalls.delete(waiter);
       waiter.resolve(connection);
     }
   }
 
   connected(connection: ClientCalls): void {
-    for (const waiting of [this.#connecting, this.#waiting]) {
-      for (const { resolve } of waiting.keys()) resolve(connection);
-      waiting.clear();
+    for (const waiters of [this.#connectWaiters, this.#waitingCalls]) {
+      for (const { resolve } of waiters.keys()) resolve(connection);
+      waiters.clear();
     }
   }
 
   attemptFailed(error: RpcError): void {
-    rejectAll(this.#connecting, callOutcome(error));
+    rejectAll(this.#connectWaiters, callOutcome(error));
     if (this.#settings.whenDisconnected === 'wait' && isTransient(error)) return;
-    rejectAll(this.#waiting, new RpcError(error.code, error.message, { notTaken: true, cause: error }));
+    rejectAll(this.#waitingCalls, new RpcError(error.code, error.message, { notTaken: true, cause: error }));
   }
 
   changed(error: RpcError | undefined): void {
     this.callEnded();
     const { state } = this;
     if (state === this.#lastState) return;
-    const previous = this.#lastState;
+    const previousState = this.#lastState;
     this.#lastState = state;
-    if (this.#listeners.size === 0) return;
-    this.#pendingStateChanges.push({ state, previous, error });
+    if (this.#stateListeners.size === 0) return;
+    this.#pendingStateChanges.push({ state, previous: previousState, error });
     if (!this.#isNotifying) this.#notifyListeners();
   }
 
@@ -274,14 +274,14 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   async #waitForConnection(call: OutgoingCall, { deadlineAt, signal }: WaitLimit): Promise<ClientCalls> {
     this.#expectOpen();
-    const known = this.#connection.usable ?? this.#connection.opening;
-    if (known?.accepts(call)) return known;
+    const existingConnection = this.#connection.usable ?? this.#connection.opening;
+    if (existingConnection?.accepts(call)) return existingConnection;
     // While a silent connection is being checked, as many calls may wait as that connection can
     // take, even if `maxWaitingCalls` is lower.
-    const maxWaiting = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
-    if (this.#waiting.size >= maxWaiting) throw this.#tooManyWaiting();
+    const maxWaitingCalls = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
+    if (this.#waitingCalls.size >= maxWaitingCalls) throw this.#tooManyWaiting();
     const waiter = new Deferred<ClientCalls>();
-    this.#waiting.set(waiter, call);
+    this.#waitingCalls.set(waiter, call);
     this.#connection.connectSoon();
     const { clock, meter } = this.runtime;
     meter.waitingCalls++;
@@ -289,10 +289,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       () => meter.waitingCalls--,
     );
     if (outcome === 'done') return waiter.promise;
-    this.#waiting.delete(waiter);
+    this.#waitingCalls.delete(waiter);
     if (outcome === 'aborted') throw abortError(`Waiting for a connection to ${this.address}`, signal as AnySignal);
-    const text = `There was no connection to ${this.address} before the call's time was up: ${this.lastFailure}`;
-    throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
+    const timeoutMessage = `There was no connection to ${this.address} before the call's time was up: ${this.lastFailure}`;
+    throw new RpcError('DEADLINE_EXCEEDED', timeoutMessage, { notTaken: true });
   }
 
   /**
@@ -300,22 +300,26 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    * if a listener itself changes the state.
    */
   #notifyListeners(): void {
-    const log = (error: unknown): void =>
+    const logListenerError = (error: unknown): void =>
       this.runtime.logger.error('a listener to the state of a client failed', {
         address: this.address,
         error: RpcError.from(error).message,
       });
     this.#isNotifying = true;
-    for (let change = this.#pendingStateChanges.shift(); change; change = this.#pendingStateChanges.shift()) {
-      for (const listener of [...this.#listeners])
-        if (this.#listeners.has(listener)) settleQuietly(() => listener.notify(change), log);
+    for (
+      let stateChange = this.#pendingStateChanges.shift();
+      stateChange;
+      stateChange = this.#pendingStateChanges.shift()
+    ) {
+      for (const listener of [...this.#stateListeners])
+        if (this.#stateListeners.has(listener)) settleQuietly(() => listener.notify(stateChange), logListenerError);
     }
     this.#isNotifying = false;
-    if (this.#isClosed) this.#listeners.clear();
+    if (this.#isClosed) this.#stateListeners.clear();
   }
 
   #tooManyWaiting(): RpcError {
-    const { size } = this.#waiting;
+    const { size } = this.#waitingCalls;
     return new RpcError(
       'RESOURCE_EXHAUSTED',
       `${size} calls wait for a connection to ${this.address} already, which is the limit (maxWaitingCalls): ${this.lastFailure}`,

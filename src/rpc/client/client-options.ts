@@ -129,9 +129,9 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
       cert === undefined ? 'a key alone' : 'a certificate alone',
     );
   }
-  const integers = resolveIntegers('', options, CLIENT_INTEGERS);
+  const integerSettings = resolveIntegers('', options, CLIENT_INTEGER_OPTIONS);
   return {
-    ...integers,
+    ...integerSettings,
     ...resolveTuning(tuning, CLIENT_TUNING),
     ...(ca === undefined ? {} : { ca }),
     ...(cert === undefined ? {} : { cert }),
@@ -140,7 +140,7 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
     clusterName: (options as { readonly [CLUSTER_NAME]?: string })[CLUSTER_NAME],
     whenDisconnected: options.whenDisconnected ?? 'wait',
     maxCalls: DEFAULT_CALL_SETTINGS.maxCalls,
-    helloTimeoutMs: integers.connectTimeoutMs,
+    helloTimeoutMs: integerSettings.connectTimeoutMs,
   };
 }
 
@@ -164,9 +164,9 @@ export function resolveIntegers<K extends string>(
 ): Record<K, number> {
   const settings: Partial<Record<K, number>> = {};
   for (const name of Object.keys(integers) as K[]) {
-    const [fallback, min] = integers[name];
-    const value = given[name] ?? fallback;
-    expectInteger(`${prefix}${name}`, value, min);
+    const [defaultValue, minValue] = integers[name];
+    const value = given[name] ?? defaultValue;
+    expectInteger(`${prefix}${name}`, value, minValue);
     settings[name] = value;
   }
   return settings as Record<K, number>;
@@ -181,8 +181,8 @@ export function resolveTuning<K extends string>(
   const settings = resolveIntegers('tuning.', tuning, integers);
   const { maxMetadataBytes, keepAliveMs, idleTimeoutMs } = settings;
   if (maxMetadataBytes > MAX_METADATA_BYTES) {
-    const expected = `at most ${MAX_METADATA_BYTES}, because metadata travels in one frame`;
-    throw invalidArgument('tuning.maxMetadataBytes', expected, maxMetadataBytes);
+    const expectedText = `at most ${MAX_METADATA_BYTES}, because metadata travels in one frame`;
+    throw invalidArgument('tuning.maxMetadataBytes', expectedText, maxMetadataBytes);
   }
   const isCallCreditFixed = (tuning as ConnectionTuning).callCreditBytes !== undefined;
   // Keep-alive pings must be sent well before the transport's idle timeout closes the connection.
@@ -204,7 +204,7 @@ const CLIENT_TUNING: Integers<keyof ClientTuning> = {
   maxWaitingCalls: [Number.MAX_SAFE_INTEGER, 0],
 };
 
-const CLIENT_INTEGERS: Integers<'connectTimeoutMs' | 'defaultTimeoutMs' | 'maxMessageBytes'> = {
+const CLIENT_INTEGER_OPTIONS: Integers<'connectTimeoutMs' | 'defaultTimeoutMs' | 'maxMessageBytes'> = {
   connectTimeoutMs: [5_000, 1],
   defaultTimeoutMs: [30_000, 0],
   maxMessageBytes: [DEFAULT_CALL_SETTINGS.maxMessageBytes, 1],
@@ -215,7 +215,7 @@ const CLIENT_OPTIONS: Readonly<Record<keyof ClientOptions, unknown>> = {
   cert: true,
   key: true,
   serverName: true,
-  ...CLIENT_INTEGERS,
+  ...CLIENT_INTEGER_OPTIONS,
   whenDisconnected: true,
   metrics: true,
   interceptors: true,

@@ -25,12 +25,12 @@ export class LayoutComparisons {
   /**
    * The client on whose behalf the layouts are requested. Closing the client cancels the requests.
    */
-  readonly #holder: CallHolder;
+  readonly #callHolder: CallHolder;
   readonly #pendingRequests = new WeakMap<ClientCalls, Map<AnyMethod, Promise<void>>>();
 
   constructor(clock: Clock, holder: CallHolder) {
     this.#clock = clock;
-    this.#holder = holder;
+    this.#callHolder = holder;
   }
 
   /**
@@ -41,29 +41,29 @@ export class LayoutComparisons {
    */
   async compare(connection: ClientCalls, method: AnyMethod, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const clock = this.#clock;
-    const outcome = await waitFor(this.#sharedRequest(connection, method), {
+    const waitOutcome = await waitFor(this.#sharedRequest(connection, method), {
       clock,
       signal,
       ms: deadlineAt - clock.now(),
     });
-    if (outcome === 'aborted') throw abortError(method.name, signal as AnySignal);
-    if (outcome === 'done') return;
-    const text = `The time for ${method.name} was up before its definition was compared with the server's`;
-    throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
+    if (waitOutcome === 'aborted') throw abortError(method.name, signal as AnySignal);
+    if (waitOutcome === 'done') return;
+    const errorMessage = `The time for ${method.name} was up before its definition was compared with the server's`;
+    throw new RpcError('DEADLINE_EXCEEDED', errorMessage, { notTaken: true });
   }
 
   #sharedRequest(connection: ClientCalls, method: AnyMethod): Promise<void> {
-    let requests = this.#pendingRequests.get(connection);
-    if (requests === undefined) {
-      requests = new Map();
-      this.#pendingRequests.set(connection, requests);
+    let layoutRequests = this.#pendingRequests.get(connection);
+    if (layoutRequests === undefined) {
+      layoutRequests = new Map();
+      this.#pendingRequests.set(connection, layoutRequests);
     }
-    let request = requests.get(method);
+    let request = layoutRequests.get(method);
     if (request === undefined) {
       request = this.#fetchLayout(connection, method).finally(() =>
         this.#pendingRequests.get(connection)?.delete(method),
       );
-      requests.set(method, request);
+      layoutRequests.set(method, request);
     }
     return request;
   }
@@ -71,7 +71,7 @@ export class LayoutComparisons {
   async #fetchLayout(connection: ClientCalls, method: AnyMethod): Promise<void> {
     try {
       const layout = await new UnaryCall(layoutMethod, method.name, {}).run(
-        this.#holder,
+        this.#callHolder,
         connection,
         LAYOUT_TIMEOUT_MS,
       );
@@ -83,10 +83,10 @@ export class LayoutComparisons {
       // The connection was lost. The waiting calls will request the layout again on the next
       // connection.
       if (error.code === 'UNAVAILABLE' && !connection.isUsable) return;
-      const text = `${method.name} could not be compared with its definition at ${connection.address}: ${error.message}`;
+      const errorMessage = `${method.name} could not be compared with its definition at ${connection.address}: ${error.message}`;
       // A timeout of the layout request is reported as `UNAVAILABLE`, because the waiting call may
       // still have enough time to try another server.
-      throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, text, {
+      throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, errorMessage, {
         notTaken: true,
         cause: error,
       });

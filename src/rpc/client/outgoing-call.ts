@@ -77,8 +77,10 @@ export abstract class OutgoingCall extends ClientCall {
     this.#schemaScope = this.isPooled && method.request.accepts ? new AsyncResource('RpcSchema') : undefined;
     // The listener is bound so that it runs in the caller's async context instead of the socket's.
     // A resent call reuses these options, and so keeps the binding.
-    const listener = options.onResponseMetadata;
-    this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
+    const metadataListener = options.onResponseMetadata;
+    this.options = metadataListener
+      ? { ...options, onResponseMetadata: AsyncResource.bind(metadataListener) }
+      : options;
   }
 
   /** How long the caller waits for each item of a stream. 0 means no limit. */
@@ -126,10 +128,18 @@ export abstract class OutgoingCall extends ClientCall {
     const { clock } = (this.holder as CallHolder).runtime;
     this.startClock(clock.now());
     const message = sender?.parameters ?? this.request;
-    const isChecked = options.handle.isRequestChecked === true;
-    const find = (): Promise<RpcError | undefined> =>
-      detectVersionSkew(error, { method, message, mayRepeat, layout, isChecked, clock, deadlineAt: this.deadlineAt });
-    return (this.#schemaScope?.runInAsyncScope(find) ?? find()).then((found) => {
+    const isRequestChecked = options.handle.isRequestChecked === true;
+    const findRequestError = (): Promise<RpcError | undefined> =>
+      detectVersionSkew(error, {
+        method,
+        message,
+        mayRepeat,
+        layout,
+        isChecked: isRequestChecked,
+        clock,
+        deadlineAt: this.deadlineAt,
+      });
+    return (this.#schemaScope?.runInAsyncScope(findRequestError) ?? findRequestError()).then((found) => {
       this.isTooNew = found !== undefined;
       return found ?? error;
     });
@@ -150,8 +160,8 @@ export abstract class OutgoingCall extends ClientCall {
   override async waitForSchema<T>(checked: Promise<T>): Promise<T> {
     const { clock } = (this.holder as CallHolder).runtime;
     const signal = signalOf(this.options);
-    const outcome = await waitFor(checked, { clock, ms: this.deadlineAt - clock.now(), signal });
-    if (outcome === 'done') return checked;
+    const waitOutcome = await waitFor(checked, { clock, ms: this.deadlineAt - clock.now(), signal });
+    if (waitOutcome === 'done') return checked;
     const { name } = this.method;
     if (signal?.aborted) throw abortError(name, signal);
     throw new RpcError(
@@ -180,21 +190,21 @@ function metadataOf({ metadata = NO_METADATA, priority }: CallOptions): Metadata
 /** A call with one response: of the kind `unary` or `clientStreaming`. */
 export class UnaryCall extends OutgoingCall {
   /** Whether the call has already been resent after a lost connection. */
-  #isRepeated = false;
+  #wasResentAfterLoss = false;
   /**
    * Whether an earlier attempt was sent on a connection that then broke, so that a handler may have
    * received the call.
    */
   #mayHaveRun = false;
-  readonly #promise: Promise<unknown>;
-  readonly #resolve: (value: unknown) => void;
-  readonly #reject: (error: RpcError) => void;
+  readonly #responsePromise: Promise<unknown>;
+  readonly #resolveResponse: (value: unknown) => void;
+  readonly #rejectResponse: (error: RpcError) => void;
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
     super(method, request, options);
-    this.#promise = new Promise(settlers.capture);
-    this.#resolve = settlers.resolve;
-    this.#reject = settlers.reject;
+    this.#responsePromise = new Promise(promiseSettlers.capture);
+    this.#resolveResponse = promiseSettlers.resolve;
+    this.#rejectResponse = promiseSettlers.reject;
   }
 
   override get canGoEarly(): boolean {
@@ -215,13 +225,13 @@ export class UnaryCall extends OutgoingCall {
       this.start(holder, connection, timeoutMs);
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      if (this.#tryResend(error)) return this.#promise;
+      if (this.#tryResend(error)) return this.#responsePromise;
       // The promise is rejected synchronously, while the caller is still on the stack. That puts
       // the caller into the stack trace even if it never awaits the call.
-      this.#reject(failedCall(error, this.method.name));
+      this.#rejectResponse(failedCall(error, this.method.name));
       this.onSettled(error);
     }
-    return this.#promise;
+    return this.#responsePromise;
   }
 
   /**
@@ -229,15 +239,15 @@ export class UnaryCall extends OutgoingCall {
    * be set.
    */
   async runLater(holder: CallHolder): Promise<unknown> {
-    let isPlaced = false;
+    let hasConnection = false;
     try {
       return await holder.place(this, ({ connection, timeoutMs }) => {
-        isPlaced = true;
+        hasConnection = true;
         return this.run(holder, connection, timeoutMs);
       });
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      if (!isPlaced) this.onSettled(error);
+      if (!hasConnection) this.onSettled(error);
       throw failedCall(this.#mayHaveRun ? asTaken(error) : error, this.method.name);
     }
   }
@@ -252,10 +262,10 @@ export class UnaryCall extends OutgoingCall {
     try {
       const response: unknown = this.method.response.decode(sharedReader.reset(bytes, start, end));
       if (response instanceof Promise) return this.#resolveWhenChecked(response);
-      this.#resolve(response);
+      this.#resolveResponse(response);
     } catch (thrown) {
       error = malformedResponse(this, thrown);
-      this.#resolve(rejectCall(error, this.method.name));
+      this.#resolveResponse(rejectCall(error, this.method.name));
     }
     super.onEnded(undefined);
     this.onSettled(error);
@@ -263,8 +273,10 @@ export class UnaryCall extends OutgoingCall {
 
   #resolveWhenChecked(response: Promise<unknown>): void {
     super.onEnded(undefined);
-    const checked = this.waitForSchema(response.catch((thrown) => Promise.reject(malformedResponse(this, thrown))));
-    const settled = checked.then(
+    const checkedResponse = this.waitForSchema(
+      response.catch((thrown) => Promise.reject(malformedResponse(this, thrown))),
+    );
+    const callSettled = checkedResponse.then(
       (value) => {
         this.onSettled(undefined);
         return value;
@@ -274,7 +286,7 @@ export class UnaryCall extends OutgoingCall {
         throw failedCall(error, this.method.name);
       },
     );
-    this.#resolve(settled);
+    this.#resolveResponse(callSettled);
   }
 
   override onEnded(error: RpcError | undefined): void {
@@ -284,7 +296,7 @@ export class UnaryCall extends OutgoingCall {
 
   #fail(error: RpcError): void {
     if (this.#tryResend(error)) return;
-    this.#resolve(rejectCall(error, this.method.name));
+    this.#resolveResponse(rejectCall(error, this.method.name));
     this.onSettled(error);
   }
 
@@ -293,16 +305,17 @@ export class UnaryCall extends OutgoingCall {
    * follows the new attempt.
    */
   #tryResend(error: RpcError): boolean {
-    const isLost = this.#shouldResendAfterLoss(error);
-    if (this.holder === undefined || !(isLost || this.canStartAgain(error))) return false;
-    const again = this.again();
+    const isResendAfterLoss = this.#shouldResendAfterLoss(error);
+    if (this.holder === undefined || !(isResendAfterLoss || this.canStartAgain(error))) return false;
+    const resentCall = this.again();
     this.startClock(this.holder.runtime.clock.now());
-    again.deadlineAt = this.deadlineAt;
-    again.restarts = this.restarts + 1;
-    again.#isRepeated = this.#isRepeated || isLost;
-    const closed = this.owner?.connection.closed;
-    again.#mayHaveRun = this.#mayHaveRun || (closed !== undefined && (error === closed || error.cause === closed));
-    this.#resolve(again.runLater(this.holder));
+    resentCall.deadlineAt = this.deadlineAt;
+    resentCall.restarts = this.restarts + 1;
+    resentCall.#wasResentAfterLoss = this.#wasResentAfterLoss || isResendAfterLoss;
+    const closeError = this.owner?.connection.closed;
+    resentCall.#mayHaveRun =
+      this.#mayHaveRun || (closeError !== undefined && (error === closeError || error.cause === closeError));
+    this.#resolveResponse(resentCall.runLater(this.holder));
     return true;
   }
 
@@ -311,7 +324,8 @@ export class UnaryCall extends OutgoingCall {
    * once, because the request itself may be what crashes the server.
    */
   #shouldResendAfterLoss(error: RpcError): boolean {
-    if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
+    if (this.#wasResentAfterLoss || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed)
+      return false;
     const { method, options, holder } = this;
     const canResend = method.kind === 'unary' || isReplayable(this.request);
     return holder?.repeatsLostCalls === true && canResend && isIdempotentCall(method, options);
@@ -346,12 +360,12 @@ const sharedReader = forApplication(new ByteReader(Buffer.alloc(0)));
  * `new Promise(settlers.capture)` stores the new promise's `resolve` and `reject` functions here,
  * and the call copies them immediately.
  */
-const settlers = {
+const promiseSettlers = {
   resolve: (_value: unknown): void => undefined,
   reject: (_error: RpcError): void => undefined,
   capture: (resolve: (value: unknown) => void, reject: (error: RpcError) => void): void => {
-    settlers.resolve = resolve;
-    settlers.reject = reject;
+    promiseSettlers.resolve = resolve;
+    promiseSettlers.reject = reject;
   },
 };
 
@@ -372,9 +386,9 @@ export class RequestSender {
   /** Whether the iterable has ended the call with an error. */
   hasFailed = false;
   readonly #call: ClientCall;
-  readonly #gate = new Gate();
-  readonly #scope = new AsyncResource('RpcRequests');
-  #iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
+  readonly #sendGate = new Gate();
+  readonly #asyncScope = new AsyncResource('RpcRequests');
+  #requestIterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
   #awaitsConfirmation: boolean;
   #hasCredit = true;
 
@@ -392,16 +406,16 @@ export class RequestSender {
     const call = this.#call;
     try {
       const iterator = openRequests(requests);
-      this.#iterator = iterator;
+      this.#requestIterator = iterator;
       for (;;) {
-        const item = await iterator.next();
+        const nextRequest = await iterator.next();
         if (call.isEnded) return;
-        if (item.done) break;
-        if (++this.sentCount === 1 && call.method.upload) this.parameters = item.value;
-        this.#hasCredit = call.sendMessage(item.value);
+        if (nextRequest.done) break;
+        if (++this.sentCount === 1 && call.method.upload) this.parameters = nextRequest.value;
+        this.#hasCredit = call.sendMessage(nextRequest.value);
         if (this.#hasCredit && !this.#awaitsConfirmation) continue;
         this.#recordWaitStart();
-        await this.#gate.wait();
+        await this.#sendGate.wait();
         if (call.isEnded) return;
         this.waitsForServerSince = Number.POSITIVE_INFINITY;
       }
@@ -427,23 +441,23 @@ export class RequestSender {
   /** Called when the server has granted more flow-control credit. */
   onWritable(): void {
     this.#hasCredit = true;
-    if (!this.#awaitsConfirmation) this.#gate.open();
+    if (!this.#awaitsConfirmation) this.#sendGate.open();
   }
 
   /** Called when the server has accepted the call, so that the remaining requests can be sent. */
   onConfirmed(): void {
     this.#awaitsConfirmation = false;
-    if (this.#hasCredit) this.#gate.open();
+    if (this.#hasCredit) this.#sendGate.open();
   }
 
   /** Called when the call has ended. Stops sending, and closes the iterator of the requests. */
   onEnded(): void {
-    this.#gate.open();
-    const iterator = this.#iterator;
-    this.#iterator = undefined;
+    this.#sendGate.open();
+    const iterator = this.#requestIterator;
+    this.#requestIterator = undefined;
     // A generator that is suspended at an `await` ends only when that promise settles. Its outcome
     // is ignored, because the call has ended.
-    if (iterator) this.#scope.runInAsyncScope(settleQuietly, undefined, () => iterator.return?.());
+    if (iterator) this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator.return?.());
   }
 }
 

@@ -72,20 +72,20 @@ export function resumedStream<TRequest, TResponse>(
  * a pending read.
  */
 class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
-  readonly #stream: Channel['stream'];
+  readonly #openStream: Channel['stream'];
   readonly #call: ResumableCall<TRequest, TResponse>;
   readonly #timing: Timing;
   /**
    * The async context of the code that made the call. Each new call is opened in this context, even
    * if other code reads the stream.
    */
-  readonly #scope = new AsyncResource('RpcStream');
+  readonly #asyncScope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
   readonly #cancelSignal: LazySignal;
   /** Opens the calls of the stream. Created by the first read. */
-  #calls: StreamCalls<TRequest, TResponse> | undefined;
+  #streamCalls: StreamCalls<TRequest, TResponse> | undefined;
   /** The items of the current call. */
-  #items: AsyncIterableIterator<TResponse> | undefined;
+  #currentItems: AsyncIterableIterator<TResponse> | undefined;
   /**
    * The last read that has not settled. Reads are serialized, because each may replace the call.
    */
@@ -100,25 +100,26 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   ) {
     super();
     this.#cancelSignal = new LazySignal(call.signal);
-    this.#stream = stream;
+    this.#openStream = stream;
     this.#call = { ...call, options: withSignal(call.options, this.#cancelSignal) };
     this.#timing = timing;
   }
 
   pull(): Pulled<TResponse> {
-    const pulled = this.#pendingReads === 0 && this.#items !== undefined ? pull(this.#items) : undefined;
-    if (pulled !== undefined && !(pulled instanceof Promise)) {
-      this.#calls?.recordItem(pulled.value);
-      return pulled;
+    const pulledItem =
+      this.#pendingReads === 0 && this.#currentItems !== undefined ? pull(this.#currentItems) : undefined;
+    if (pulledItem !== undefined && !(pulledItem instanceof Promise)) {
+      this.#streamCalls?.recordItem(pulledItem.value);
+      return pulledItem;
     }
-    const read = this.#read(pulled, this.#lastRead);
-    if (this.#pendingReads > 0) this.#lastRead = read;
-    return read;
+    const pendingRead = this.#readNextItem(pulledItem, this.#lastRead);
+    if (this.#pendingReads > 0) this.#lastRead = pendingRead;
+    return pendingRead;
   }
 
   async return(): Promise<IteratorResult<TResponse>> {
-    const items = this.#items;
-    this.#end();
+    const items = this.#currentItems;
+    this.#endStream();
     this.#cancelSignal.abort();
     await items?.return?.().catch(() => undefined);
     return DONE;
@@ -129,7 +130,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
    * read that is already pending on the current call. `previousRead` is an earlier read that must
    * settle first.
    */
-  async #read(
+  async #readNextItem(
     startedRead: Pulled<TResponse> | undefined,
     previousRead: Promise<unknown> | undefined,
   ): Promise<IteratorResult<TResponse>> {
@@ -139,23 +140,23 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
       // A call is opened after each resumption, even if the reader has just left the stream. The
       // resume function may have returned a new stream of requests, and only a call closes that
       // stream.
-      for (let step = startedRead, shouldContinue = !this.#isEnded; shouldContinue; step = undefined) {
-        this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
+      for (let currentRead = startedRead, shouldContinue = !this.#isEnded; shouldContinue; currentRead = undefined) {
+        this.#streamCalls ??= new StreamCalls(this.#openStream, this.#call, this.#timing);
         try {
-          this.#items ??= this.#scope.runInAsyncScope(this.#calls.open, this.#calls);
-          const result = await (step ?? pull(this.#items));
-          if (result.done) this.#end();
-          else this.#calls.recordItem(result.value);
+          this.#currentItems ??= this.#asyncScope.runInAsyncScope(this.#streamCalls.open, this.#streamCalls);
+          const result = await (currentRead ?? pull(this.#currentItems));
+          if (result.done) this.#endStream();
+          else this.#streamCalls.recordItem(result.value);
           return result;
         } catch (thrown) {
-          this.#items = undefined;
+          this.#currentItems = undefined;
           shouldContinue = !this.#isEnded;
-          if (shouldContinue) await this.#calls.prepareNext(RpcError.from(thrown));
+          if (shouldContinue) await this.#streamCalls.prepareNext(RpcError.from(thrown));
         }
       }
     } catch (error) {
       if (this.#isEnded) return DONE;
-      this.#end();
+      this.#endStream();
       this.#cancelSignal.abort();
       throw propagatedError(error, this.#call.method.name);
     } finally {
@@ -164,9 +165,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     return DONE;
   }
 
-  #end(): void {
+  #endStream(): void {
     this.#isEnded = true;
-    this.#items = undefined;
+    this.#currentItems = undefined;
     this.#cancelSignal.detach();
   }
 }
@@ -178,20 +179,20 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
 class StreamCalls<TRequest, TResponse> {
   readonly #call: ResumableCall<TRequest, TResponse>;
   readonly #timing: Timing;
-  readonly #policy: RetryPolicy;
-  readonly #stream: Channel['stream'];
+  readonly #retryPolicy: RetryPolicy;
+  readonly #openStream: Channel['stream'];
   /** The options of each call. */
   readonly #options: CallOptions;
   readonly #deadlineAt: number;
   /**
    * Whether the request is a single value instead of a stream, so that it can always be sent again.
    */
-  readonly #canRepeat: boolean;
+  readonly #hasSingleRequest: boolean;
   /** Whether the stream is restarted if it fails before its first item. */
   readonly #canRestart: boolean;
   readonly #progress: StreamProgress<TResponse>;
   /** All items received so far. They are collected only if the option `resumeFrom` is set. */
-  readonly #items: TResponse[] = [];
+  readonly #receivedItems: TResponse[] = [];
   #nextRequest: RequestOrStream<TRequest>;
   #startedAt = 0;
   #wasAccepted = false;
@@ -205,16 +206,16 @@ class StreamCalls<TRequest, TResponse> {
     const isIdempotent = isIdempotentCall(method, options);
     this.#call = call;
     this.#timing = timing;
-    this.#policy = call.policy ?? new RetryPolicy(RESUMED_STREAM);
+    this.#retryPolicy = call.policy ?? new RetryPolicy(RESUMED_STREAM);
     this.#options = options;
     this.#deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : timing.clock.now() + timeoutMs;
-    this.#canRepeat = method.kind === 'serverStreaming';
-    this.#canRestart = this.#canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
-    this.#progress = new StreamProgress(!this.#canRepeat);
+    this.#hasSingleRequest = method.kind === 'serverStreaming';
+    this.#canRestart = this.#hasSingleRequest || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
+    this.#progress = new StreamProgress(!this.#hasSingleRequest);
     this.#nextRequest = request;
-    const second = async (): Promise<unknown> =>
-      resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#nextRequest;
-    this.#stream = withSecond && isIdempotent && !this.#canRepeat ? withSecond(second) : stream;
+    const secondRequest = async (): Promise<unknown> =>
+      resumeFrom && this.#receivedItems.length === 0 ? resumeFrom(request, []) : this.#nextRequest;
+    this.#openStream = withSecond && isIdempotent && !this.#hasSingleRequest ? withSecond(secondRequest) : stream;
   }
 
   /** Makes the next call. */
@@ -223,15 +224,15 @@ class StreamCalls<TRequest, TResponse> {
     // The deadline may have passed during a pause, and 0 would mean no timeout.
     const timeoutMs =
       this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - this.#startedAt, 1);
-    return this.#stream(
+    return this.#openStream(
       this.#call.method,
       this.#nextRequest,
-      Object.assign({}, this.#options, { timeoutMs, idempotent: this.#canRepeat }),
+      Object.assign({}, this.#options, { timeoutMs, idempotent: this.#hasSingleRequest }),
     );
   }
 
   recordItem(item: TResponse): void {
-    if (this.#call.options.resumeFrom) this.#items.push(item);
+    if (this.#call.options.resumeFrom) this.#receivedItems.push(item);
     this.#progress.recordItem(item, this.#timing.clock.now());
   }
 
@@ -255,17 +256,18 @@ class StreamCalls<TRequest, TResponse> {
     const now = this.#timing.clock.now();
     const { count, lastItem: last } = this.#progress;
     if (now >= this.#deadlineAt || (count === 0 && !this.#canRestart)) throw error;
-    const broken = { error, startedAt: this.#startedAt, now, ...this.#progress.endCall(this.#nextRequest) };
-    const pauseMs = this.#policy.resumeDelayMs(broken, this.#timing.random);
+    const brokenCall = { error, startedAt: this.#startedAt, now, ...this.#progress.endCall(this.#nextRequest) };
+    const pauseMs = this.#retryPolicy.resumeDelayMs(brokenCall, this.#timing.random);
     onResume?.(error);
-    if (pauseMs > 0) await this.#wait(undefined, Math.min(pauseMs, this.#deadlineAt - this.#timing.clock.now()));
-    if (count === 0 && (this.#canRepeat || !resumeFrom)) return this.#nextRequest;
-    const next = await this.#awaitUntilDeadline(
-      resumeFrom ? resumeFrom(request, [...this.#items]) : resume?.(request, last as TResponse, count),
+    if (pauseMs > 0)
+      await this.#waitUnlessAborted(undefined, Math.min(pauseMs, this.#deadlineAt - this.#timing.clock.now()));
+    if (count === 0 && (this.#hasSingleRequest || !resumeFrom)) return this.#nextRequest;
+    const resumeRequest = await this.#awaitUntilDeadline(
+      resumeFrom ? resumeFrom(request, [...this.#receivedItems]) : resume?.(request, last as TResponse, count),
     );
-    if (!this.#canRepeat && isUsedUp(next))
+    if (!this.#hasSingleRequest && isUsedUp(resumeRequest))
       throw changedError(error, { message: `${error.message} (${STREAM_ALREADY_READ_HINT})` });
-    return next;
+    return resumeRequest;
   }
 
   /**
@@ -273,16 +275,16 @@ class StreamCalls<TRequest, TResponse> {
    * function may be asynchronous, for example to look up a position in a database.
    */
   async #awaitUntilDeadline(next: unknown): Promise<RequestOrStream<TRequest>> {
-    const promise = Promise.resolve(next) as Promise<RequestOrStream<TRequest>>;
+    const requestPromise = Promise.resolve(next) as Promise<RequestOrStream<TRequest>>;
     let isDone = false;
     try {
-      isDone = await this.#wait(promise, Math.max(this.#deadlineAt - this.#timing.clock.now(), 1));
+      isDone = await this.#waitUnlessAborted(requestPromise, Math.max(this.#deadlineAt - this.#timing.clock.now(), 1));
     } finally {
       // If a stream of requests arrives too late, no call will use and close it, so it is closed
       // here.
-      if (!isDone && !this.#canRepeat) settleQuietly(() => promise.then((late) => holdRequests(late)()));
+      if (!isDone && !this.#hasSingleRequest) settleQuietly(() => requestPromise.then((late) => holdRequests(late)()));
     }
-    if (isDone) return promise;
+    if (isDone) return requestPromise;
     throw new RpcError(
       'DEADLINE_EXCEEDED',
       `${this.#call.method.name} timed out while its resume function made the request for the rest`,
@@ -293,11 +295,11 @@ class StreamCalls<TRequest, TResponse> {
    * Waits up to `ms`, and returns whether the promise resolved in that time.
    * @throws RpcError if the caller cancels the stream
    */
-  async #wait(promise: Promise<unknown> | undefined, ms: number): Promise<boolean> {
+  async #waitUnlessAborted(promise: Promise<unknown> | undefined, ms: number): Promise<boolean> {
     const signal = signalOf(this.#options);
-    const outcome = await waitFor(promise, { clock: this.#timing.clock, ms, signal });
-    if (signal && outcome === 'aborted') throw abortError(this.#call.method.name, signal);
-    return outcome === 'done';
+    const waitOutcome = await waitFor(promise, { clock: this.#timing.clock, ms, signal });
+    if (signal && waitOutcome === 'aborted') throw abortError(this.#call.method.name, signal);
+    return waitOutcome === 'done';
   }
 }
 

@@ -36,13 +36,13 @@ export class StreamProgress<TItem> {
     const lastItemAt = this.#lastItemAt;
     if (lastItemAt === undefined) return { lastItemAt, hasNewItem: false, itemCount: 0, repeated: 'nothing' };
     const hasNewItem = !this.#finalItems.some((finalItem) => isDeepStrictEqual(finalItem, this.lastItem));
-    const repeated = this.#classifyRepetition(request);
+    const repetitionKind = this.#classifyRepetition(request);
     const itemCount = this.count - this.#countBeforeCall;
     this.#countBeforeCall = this.count;
     this.#finalItems = [this.lastItem as TItem, ...this.#finalItems].slice(0, MAX_FINAL_ITEMS);
     this.#request = request;
     this.#lastItemAt = undefined;
-    return { lastItemAt, hasNewItem, itemCount, repeated };
+    return { lastItemAt, hasNewItem, itemCount, repeated: repetitionKind };
   }
 
   #classifyRepetition(request: unknown): BrokenCall['repeated'] {

@@ -41,19 +41,19 @@ export class StreamingCall extends OutgoingCall {
   }
 
   /**
-   * Like {@link open}, for a call that first has to wait for a connection. `deadlineAt` must
-   * already be set.
+   * Like {@link openOnConnection}, for a call that first has to wait for a connection. `deadlineAt`
+   * must already be set.
    */
   async openLater(holder: CallHolder, abandoned: AnySignal): Promise<AsyncIterableIterator<unknown>> {
-    let isPlaced = false;
-    const open = (place: Place): AsyncIterableIterator<unknown> => {
-      isPlaced = true;
+    let hasConnection = false;
+    const openOnConnection = (place: Place): AsyncIterableIterator<unknown> => {
+      hasConnection = true;
       return this.open(holder, place);
     };
     try {
-      return await holder.place(this, open, abandoned);
+      return await holder.place(this, openOnConnection, abandoned);
     } catch (thrown) {
-      if (!isPlaced) this.settle(RpcError.from(thrown));
+      if (!hasConnection) this.settle(RpcError.from(thrown));
       throw failedCall(thrown, this.method.name);
     }
   }
@@ -115,13 +115,13 @@ class ResponseStream implements MessageReaderEvents {
   readonly reader: MessageReader<unknown>;
   readonly itemTimer: ItemTimer | undefined;
   /** The call that carries the stream, or the last one that did. */
-  #call: StreamingCall;
+  #currentCall: StreamingCall;
   /** Set while the stream waits for a new connection. Aborting it cancels that wait. */
   #pendingResend: AbortController | undefined;
 
   constructor(call: StreamingCall) {
     const { itemTimeoutMs, holder } = call;
-    this.#call = call;
+    this.#currentCall = call;
     this.reader = new MessageReader<unknown>(call.inbound as InboundMessages, call.method.response, this);
     call.stream = this;
     if (itemTimeoutMs === 0 || holder === undefined) return;
@@ -130,22 +130,24 @@ class ResponseStream implements MessageReaderEvents {
   }
 
   get calledMethod(): string {
-    return this.#call.method.name;
+    return this.#currentCall.method.name;
   }
 
   onAbandoned(): void {
     this.itemTimer?.stop();
     this.#pendingResend?.abort();
-    this.#call.cancel(new RpcError('CANCELLED', `The caller left the stream of ${this.#call.method.name}`));
+    this.#currentCall.cancel(
+      new RpcError('CANCELLED', `The caller left the stream of ${this.#currentCall.method.name}`),
+    );
   }
 
   waitForSchema<T>(checked: Promise<T>): Promise<T> {
-    return this.#call.waitForSchema(checked);
+    return this.#currentCall.waitForSchema(checked);
   }
 
   onMalformed(cause: unknown): RpcError {
-    const error = malformedResponse(this.#call, cause);
-    this.#call.cancel(error);
+    const error = malformedResponse(this.#currentCall, cause);
+    this.#currentCall.cancel(error);
     return error;
   }
 
@@ -154,18 +156,22 @@ class ResponseStream implements MessageReaderEvents {
    * the new call.
    */
   tryResend(error: RpcError): boolean {
-    const { holder, options, deadlineAt, inbound } = this.#call;
-    if (holder === undefined || inbound?.isFinished || !this.#call.canStartAgain(error)) return false;
+    const { holder, options, deadlineAt, inbound } = this.#currentCall;
+    if (holder === undefined || inbound?.isFinished || !this.#currentCall.canStartAgain(error)) return false;
     const pendingResend = new AbortController();
     this.#pendingResend = pendingResend;
     const signal = signalOf(options);
     const removeAbortListener = signal && followSignal(pendingResend, signal);
-    const call = this.#call.again();
-    call.deadlineAt = deadlineAt;
-    call.releaseRequests = this.#call.releaseRequests;
-    call.restarts = ++this.#call.restarts;
+    const resentCall = this.#currentCall.again();
+    resentCall.deadlineAt = deadlineAt;
+    resentCall.releaseRequests = this.#currentCall.releaseRequests;
+    resentCall.restarts = ++this.#currentCall.restarts;
     holder
-      .place(call, (place) => pendingResend.signal.aborted || this.#moveTo(call, holder, place), pendingResend.signal)
+      .place(
+        resentCall,
+        (place) => pendingResend.signal.aborted || this.#moveTo(resentCall, holder, place),
+        pendingResend.signal,
+      )
       .finally(removeAbortListener)
       .catch((thrown: unknown) => this.#fail(RpcError.from(thrown)));
     return true;
@@ -181,25 +187,25 @@ class ResponseStream implements MessageReaderEvents {
       return;
     }
     call.stream = this;
-    this.#call = call;
+    this.#currentCall = call;
     this.reader.attach(call.inbound as InboundMessages);
   }
 
   #fail(error: RpcError): void {
     this.itemTimer?.stop();
-    this.#call.inbound?.finish(error);
-    this.#call.settle(error);
+    this.#currentCall.inbound?.finish(error);
+    this.#currentCall.settle(error);
   }
 
   #onItemTimeout(): void {
-    const { method, itemTimeoutMs, owner } = this.#call;
-    const text = `${method.name} on ${owner?.address} sent no item for ${itemTimeoutMs} ms (itemTimeoutMs)`;
-    const error = new RpcError('DEADLINE_EXCEEDED', text);
+    const { method, itemTimeoutMs, owner } = this.#currentCall;
+    const errorMessage = `${method.name} on ${owner?.address} sent no item for ${itemTimeoutMs} ms (itemTimeoutMs)`;
+    const error = new RpcError('DEADLINE_EXCEEDED', errorMessage);
     if (this.#pendingResend) {
       this.#pendingResend.abort();
       this.#fail(error);
     } else {
-      this.#call.cancel(error);
+      this.#currentCall.cancel(error);
     }
   }
 }

@@ -70,11 +70,11 @@ async function isInvalidLocally(
   { method: { request }, clock, deadlineAt }: SentRequest,
 ): Promise<boolean> {
   const { accepts } = request;
-  const accepted = accepts
+  const isAcceptedPromise = accepts
     ? withHandledPromises(() => accepts(reader))
     : Promise.resolve(request.decode(reader)).then(() => true);
-  const ms = Math.min(MAX_CHECK_MS, (deadlineAt - clock.now()) / 2);
-  return (await waitFor(accepted, { clock, ms })) === 'done' && !(await accepted);
+  const checkTimeoutMs = Math.min(MAX_CHECK_MS, (deadlineAt - clock.now()) / 2);
+  return (await waitFor(isAcceptedPromise, { clock, ms: checkTimeoutMs })) === 'done' && !(await isAcceptedPromise);
 }
 
 const MAX_CHECK_MS = 1_000;
@@ -87,13 +87,15 @@ const MAX_CHECK_MS = 1_000;
 function withHandledPromises<T>(start: () => T): T {
   // Bun has no promise hooks.
   if (process.versions.bun !== undefined) return start();
-  const created: Promise<unknown>[] = [];
-  const stop = process.getBuiltinModule('node:v8').promiseHooks.onInit((promise) => void created.push(promise));
+  const createdPromises: Promise<unknown>[] = [];
+  const stopPromiseHook = process
+    .getBuiltinModule('node:v8')
+    .promiseHooks.onInit((promise) => void createdPromises.push(promise));
   try {
     return start();
   } finally {
-    stop();
-    for (const promise of created) promise.catch(() => undefined);
+    stopPromiseHook();
+    for (const promise of createdPromises) promise.catch(() => undefined);
   }
 }
 

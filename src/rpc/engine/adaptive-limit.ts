@@ -16,44 +16,47 @@
  * Times are monotonic milliseconds.
  */
 export class AdaptiveLimit {
-  #limit = FIRST_LIMIT;
+  #concurrencyLimit = INITIAL_CALL_LIMIT;
   /**
    * How many phases remain until the baseline phase, which is phase 0 and allows half the limit.
    */
-  #phase = 0;
+  #phasesUntilBaseline = 0;
   #phaseStartedAt = 0;
   #wasLimitReached = false;
-  #samples = 0;
+  #sampleCount = 0;
   /** How many of this phase's samples are calls that their callers abandoned. */
   #abandonedSamples = 0;
   /**
    * The sum of the logarithms of this phase's call durations. Logarithms keep a few very long calls
    * from dominating the average.
    */
-  #logMsSum = 0;
+  #logDurationSum = 0;
   /** The total duration of this phase's calls, and the part that was spent on abandoned calls. */
-  #totalMs = 0;
+  #totalDurationMs = 0;
   #wastedMs = 0;
   /** The fraction of time that went to abandoned calls in the last baseline phase, from 0 to 1. */
   #baselineWaste = 0;
   /** The average logarithm of the call durations in the last baseline phase. */
-  #baselineLogMs = 0;
+  #baselineLogDuration = 0;
   /** The limit at the time of the last baseline phase. */
-  #limitAtBaseline = FIRST_LIMIT;
+  #limitAtBaseline = INITIAL_CALL_LIMIT;
   /**
-   * The lowest {@link #baselineLogMs} that has led to a cut of the limit below {@link LOW_LIMIT}.
-   * Infinity while the limit is not that low.
+   * The lowest {@link #baselineLogDuration} that has led to a cut of the limit below
+   * {@link LOW_CALL_LIMIT}. Infinity while the limit is not that low.
    */
-  #logMsAtCut = Number.POSITIVE_INFINITY;
+  #logDurationAtCut = Number.POSITIVE_INFINITY;
   /** How many slots {@link addSlot} has added on top of the limit, and when it last added one. */
   #extraSlots = 0;
   #slotAddedAt = Number.NEGATIVE_INFINITY;
   /** A moving average of the logarithms of call durations. Undefined until a call has ended. */
-  #recentLogMs: number | undefined;
+  #recentLogDuration: number | undefined;
 
   /** How many calls may be in flight now. */
   get max(): number {
-    return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit)) + this.#extraSlots;
+    return (
+      Math.max(1, Math.round(this.#phasesUntilBaseline === 0 ? this.#concurrencyLimit / 2 : this.#concurrencyLimit)) +
+      this.#extraSlots
+    );
   }
 
   /**
@@ -62,9 +65,9 @@ export class AdaptiveLimit {
    * each added slot.
    */
   get stuckMs(): number {
-    return this.#recentLogMs === undefined
+    return this.#recentLogDuration === undefined
       ? MIN_STUCK_MS * 2 ** this.#extraSlots
-      : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#recentLogMs));
+      : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#recentLogDuration));
   }
 
   /**
@@ -95,21 +98,21 @@ export class AdaptiveLimit {
    */
   recordDuration(startedAt: number, now: number, isAbandoned = false): void {
     if (startedAt < this.#phaseStartedAt) return;
-    const ms = Math.max(now - startedAt, MIN_DURATION_MS);
-    const logMs = Math.log(ms);
-    this.#recentLogMs = logMs + 0.9 * ((this.#recentLogMs ?? logMs) - logMs);
-    this.#samples++;
-    this.#totalMs += ms;
+    const durationMs = Math.max(now - startedAt, MIN_DURATION_MS);
+    const logDurationMs = Math.log(durationMs);
+    this.#recentLogDuration = logDurationMs + 0.9 * ((this.#recentLogDuration ?? logDurationMs) - logDurationMs);
+    this.#sampleCount++;
+    this.#totalDurationMs += durationMs;
     if (isAbandoned) {
       this.#abandonedSamples++;
-      this.#wastedMs += ms;
+      this.#wastedMs += durationMs;
     }
-    this.#logMsSum += logMs;
-    if (this.#limit < LOW_LIMIT && this.#isOutdated) {
-      this.#limit = LOW_LIMIT;
-      this.#logMsAtCut = Number.POSITIVE_INFINITY;
+    this.#logDurationSum += logDurationMs;
+    if (this.#concurrencyLimit < LOW_CALL_LIMIT && this.#isLimitOutdated) {
+      this.#concurrencyLimit = LOW_CALL_LIMIT;
+      this.#logDurationAtCut = Number.POSITIVE_INFINITY;
       this.#beginPhase(0, now);
-    } else if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
+    } else if (this.#sampleCount >= Math.max(MIN_SAMPLES, this.#concurrencyLimit)) this.#endPhase(now);
   }
 
   /**
@@ -117,59 +120,67 @@ export class AdaptiveLimit {
    * client can drive the limit down within a minute with fast calls, and slow calls would then need
    * hours to raise it again. The fewer samples there are, the larger the difference must be.
    */
-  get #isOutdated(): boolean {
-    const samples = this.#samples;
+  get #isLimitOutdated(): boolean {
+    const sampleCount = this.#sampleCount;
     return (
-      samples >= MIN_SAMPLES_FOR_RESET &&
-      this.#logMsSum / samples - this.#logMsAtCut > OUTDATED_LOG_RATIO + LOG_NOISE_MARGIN / Math.sqrt(samples)
+      sampleCount >= MIN_SAMPLES_FOR_RESET &&
+      this.#logDurationSum / sampleCount - this.#logDurationAtCut >
+        OUTDATED_LOG_RATIO + LOG_NOISE_MARGIN / Math.sqrt(sampleCount)
     );
   }
 
   #endPhase(now: number): void {
-    const logMs = this.#logMsSum / this.#samples;
+    const meanLogMs = this.#logDurationSum / this.#sampleCount;
     // If nearly all calls time out, their durations equal the timeout and show no slowdown, so that
     // case is detected separately. If fewer time out, the cause may lie elsewhere, and lowering the
     // limit would harm the calls that succeed.
-    const isTimingOut = this.#wasLimitReached && this.#abandonedSamples > 0.9 * this.#samples;
-    const waste = this.#wastedMs / this.#totalMs;
-    if (this.#phase === 0)
-      [this.#baselineLogMs, this.#baselineWaste, this.#limitAtBaseline] = [logMs, waste, this.#limit];
+    const isTimingOut = this.#wasLimitReached && this.#abandonedSamples > 0.9 * this.#sampleCount;
+    const wastedFraction = this.#wastedMs / this.#totalDurationMs;
+    if (this.#phasesUntilBaseline === 0)
+      [this.#baselineLogDuration, this.#baselineWaste, this.#limitAtBaseline] = [
+        meanLogMs,
+        wastedFraction,
+        this.#concurrencyLimit,
+      ];
     else if (this.#wasLimitReached && !isTimingOut) {
       // The average duration can hide an overload: fast calls outnumber the slow ones, and timeouts
       // cut the slow ones short. So the limit is also lowered if much more time goes to abandoned
       // calls than in the baseline phase.
-      const isWasting = waste > this.#baselineWaste + MAX_ADDED_WASTE && this.#limit > LOW_LIMIT;
-      const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(logMs - this.#baselineLogMs);
-      this.#limit *= Math.min(Math.max(TARGET_SLOWDOWN / slowdown, 0.8), 1.1);
-      this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
-      if (this.#limit >= LOW_LIMIT) this.#logMsAtCut = Number.POSITIVE_INFINITY;
-      else if (slowdown > TARGET_SLOWDOWN) this.#logMsAtCut = Math.min(this.#logMsAtCut, this.#baselineLogMs);
+      const isWasting =
+        wastedFraction > this.#baselineWaste + MAX_ADDED_WASTE && this.#concurrencyLimit > LOW_CALL_LIMIT;
+      const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(meanLogMs - this.#baselineLogDuration);
+      this.#concurrencyLimit *= Math.min(Math.max(TARGET_SLOWDOWN / slowdown, 0.8), 1.1);
+      this.#concurrencyLimit = Math.min(Math.max(this.#concurrencyLimit, 1), MAX_CALL_LIMIT);
+      if (this.#concurrencyLimit >= LOW_CALL_LIMIT) this.#logDurationAtCut = Number.POSITIVE_INFINITY;
+      else if (slowdown > TARGET_SLOWDOWN)
+        this.#logDurationAtCut = Math.min(this.#logDurationAtCut, this.#baselineLogDuration);
     }
     // Any anonymous client can abandon calls on purpose, so timeouts never push the limit below
     // LOW_LIMIT.
-    if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, LOW_LIMIT));
-    const next = this.#phase === 0 ? PHASES_PER_BASELINE : this.#phase - 1;
+    if (isTimingOut)
+      this.#concurrencyLimit = Math.max(this.#concurrencyLimit / 2, Math.min(this.#concurrencyLimit, LOW_CALL_LIMIT));
+    const nextPhase = this.#phasesUntilBaseline === 0 ? PHASES_PER_BASELINE : this.#phasesUntilBaseline - 1;
     // Measure a new baseline once the limit has fallen by a quarter. Calls may have become slower
     // for a reason other than load, and then further cuts would not help.
-    this.#beginPhase(this.#limit < 0.75 * this.#limitAtBaseline ? 0 : next, now);
+    this.#beginPhase(this.#concurrencyLimit < 0.75 * this.#limitAtBaseline ? 0 : nextPhase, now);
   }
 
   #beginPhase(phase: number, now: number): void {
-    this.#phase = phase;
+    this.#phasesUntilBaseline = phase;
     this.#phaseStartedAt = now;
     this.#wasLimitReached = false;
-    this.#samples = 0;
+    this.#sampleCount = 0;
     this.#abandonedSamples = 0;
-    this.#logMsSum = 0;
-    this.#totalMs = 0;
+    this.#logDurationSum = 0;
+    this.#totalDurationMs = 0;
     this.#wastedMs = 0;
   }
 }
 
-const FIRST_LIMIT = 16;
+const INITIAL_CALL_LIMIT = 16;
 /** The number of calls that the very first phase allows, which is a baseline phase. */
-const LOW_LIMIT = FIRST_LIMIT / 2;
-const MAX_LIMIT = 65_536;
+const LOW_CALL_LIMIT = INITIAL_CALL_LIMIT / 2;
+const MAX_CALL_LIMIT = 65_536;
 /** How many phases with the full limit follow each baseline phase. */
 const PHASES_PER_BASELINE = 16;
 const MIN_SAMPLES = 100;

@@ -57,9 +57,9 @@ export class Admission extends CallLimit {
    */
   refusalAtArrival(served: Served, head: RequestHead, peer: object): RpcError | undefined {
     const { method, isAlwaysTaken, limit } = served;
-    if (this.#isReadOnlyFor(served)) return this.#readOnly(method.name);
-    if (!isAlwaysTaken && this.isFullFor(peer)) return this.#serverFull();
-    if (limit?.isFullFor(peer, head.metadata)) return this.#serviceFull(method.name, limit);
+    if (this.#isReadOnlyFor(served)) return this.#readOnlyError(method.name);
+    if (!isAlwaysTaken && this.isFullFor(peer)) return this.#serverFullError();
+    if (limit?.isFullFor(peer, head.metadata)) return this.#serviceFullError(method.name, limit);
     if (this.memory.isOverdrawn) return this.memoryFull(true);
     if (head.remainingMs > 0) return undefined;
     this.recordRefusal('late');
@@ -75,7 +75,7 @@ export class Admission extends CallLimit {
    */
   refusalOfHealth({ method }: Served): RpcError | undefined {
     if (this.isServing?.(method) !== false) return undefined;
-    return this.#refusal('notServing', `This worker is not ready for ${method.name}: its health is NOT_SERVING`);
+    return this.#refusalError('notServing', `This worker is not ready for ${method.name}: its health is NOT_SERVING`);
   }
 
   /**
@@ -83,14 +83,14 @@ export class Admission extends CallLimit {
    * since the call arrived. Returns the error to refuse it with, or undefined.
    */
   refusalAtStart(call: PendingCall): RpcError | undefined {
-    return this.#isReadOnlyFor(call) ? this.#readOnly(call.method.name) : this.refusalOfSlot(call);
+    return this.#isReadOnlyFor(call) ? this.#readOnlyError(call.method.name) : this.refusalOfSlot(call);
   }
 
   /** Returns an error if the server or the call's service has no free slot for the call. */
   refusalOfSlot({ isCounted, isAlwaysTaken, limit, peer, metadata, method }: PendingCall): RpcError | undefined {
     if (isCounted) return undefined;
-    if (this.isFull && !isAlwaysTaken) return this.#serverFull();
-    return limit?.isFullFor(peer, metadata) ? this.#serviceFull(method.name, limit) : undefined;
+    if (this.isFull && !isAlwaysTaken) return this.#serverFullError();
+    return limit?.isFullFor(peer, metadata) ? this.#serviceFullError(method.name, limit) : undefined;
   }
 
   /**
@@ -117,7 +117,7 @@ export class Admission extends CallLimit {
 
   /** The error for a call that is refused because its connection already has `inFlight` calls. */
   connectionFull(inFlight: number): RpcError {
-    return this.#refusal(
+    return this.#refusalError(
       'connectionFull',
       `This connection has ${inFlight} calls in flight, which is the limit (maxCalls)`,
     );
@@ -130,13 +130,13 @@ export class Admission extends CallLimit {
   memoryFull(notTaken: boolean): RpcError {
     const { bytes, limitBytes } = this.memory;
     const reasonText = `The server holds ${Math.round(bytes)} bytes for its clients, over twice its limit of ${limitBytes} (maxBufferedBytes)`;
-    return this.#refusal('memoryFull', reasonText, notTaken);
+    return this.#refusalError('memoryFull', reasonText, notTaken);
   }
 
   /** Returns the error for a call whose response is dropped because too many are already unread. */
   outputFull(method: string): RpcError {
     const reasonText = `${method} ran, but its response was dropped: ${this.memory.outputBytes} bytes of responses are unread (maxBufferedBytes)`;
-    return this.#refusal('memoryFull', reasonText, false);
+    return this.#refusalError('memoryFull', reasonText, false);
   }
 
   /** Counts a refusal whose error was made elsewhere. */
@@ -148,26 +148,26 @@ export class Admission extends CallLimit {
     return this.readOnlyBecause !== undefined && !isAlwaysTaken && method.safe !== true;
   }
 
-  #serverFull(): RpcError {
+  #serverFullError(): RpcError {
     const reasonText = `The server has ${this.inFlight} calls in flight, and its limit is ${this.#options.maxServerCalls} (maxServerCalls)`;
-    return this.#refusal('serverFull', reasonText);
+    return this.#refusalError('serverFull', reasonText);
   }
 
-  #serviceFull(method: string, { inFlight }: CallLimit): RpcError {
-    return this.#refusal(
+  #serviceFullError(method: string, { inFlight }: CallLimit): RpcError {
+    return this.#refusalError(
       'serviceFull',
       `The service of ${method} has ${inFlight} calls in flight on this server, and no free place (capacity)`,
     );
   }
 
-  #readOnly(method: string): RpcError {
+  #readOnlyError(method: string): RpcError {
     this.recordRefusal('readOnly');
     const retryAfterMs = READ_ONLY_RETRY_FACTOR * this.#options.retryAfterMs();
     const message = `This server is read-only and ${method} is not marked safe: ${this.readOnlyBecause}`;
     return refusedBecause('readOnly', `${message}. Send it to another server, or try again later`, retryAfterMs);
   }
 
-  #refusal(reason: RefusalReason, reasonText: string, notTaken = true): RpcError {
+  #refusalError(reason: RefusalReason, reasonText: string, notTaken = true): RpcError {
     this.recordRefusal(reason);
     const retryAfterMs = this.#options.retryAfterMs();
     return peerError(

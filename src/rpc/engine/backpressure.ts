@@ -13,31 +13,31 @@ import type { MemoryAccount } from './memory-budget.ts';
  */
 export class Backpressure {
   readonly #memory: MemoryAccount;
-  readonly #unsent: UnsentBytes;
+  readonly #unsentBytes: UnsentBytes;
   readonly #hasSlot: () => boolean;
   /** The queued requests by call, in the order of arrival. */
-  readonly #requests = new Map<object, PendingRequest>();
-  #largeRequests = 0;
+  readonly #pendingByCall = new Map<object, PendingRequest>();
+  #largeRequestCount = 0;
 
   /** `hasSlot` says whether the connection may run one more handler. */
   constructor(memory: MemoryAccount, unsent: UnsentBytes, hasSlot: () => boolean) {
     this.#memory = memory;
-    this.#unsent = unsent;
+    this.#unsentBytes = unsent;
     this.#hasSlot = hasSlot;
   }
 
   get pendingRequests(): number {
-    return this.#requests.size;
+    return this.#pendingByCall.size;
   }
 
   /** Whether a new request may start at once: no other request is queued, and there is memory. */
   hasCapacity(): boolean {
-    return this.#requests.size === 0 && this.#hasMemory();
+    return this.#pendingByCall.size === 0 && this.#hasMemory();
   }
 
   /** Queues a request. `request.start` is called when its handler may start. */
   holdRequest(call: object, request: PendingRequest): void {
-    this.#requests.set(call, request);
+    this.#pendingByCall.set(call, request);
     if (request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLargeRequests(1);
   }
 
@@ -48,7 +48,7 @@ export class Backpressure {
 
   /** Starts queued requests in order, until memory or slots run out or `mustYield` returns true. */
   run(mustYield: () => boolean): void {
-    for (const call of this.#requests.keys()) {
+    for (const call of this.#pendingByCall.keys()) {
       if (!this.#hasMemory() || !this.#hasSlot() || mustYield()) return;
       this.#takeRequest(call)?.start();
     }
@@ -56,21 +56,22 @@ export class Backpressure {
 
   #hasMemory(): boolean {
     return (
-      !this.#memory.mustWait() && this.#unsent.unaryQueuedBytes <= this.#memory.budget.limitBytes / UNSENT_LIMIT_DIVISOR
+      !this.#memory.mustWait() &&
+      this.#unsentBytes.unaryQueuedBytes <= this.#memory.budget.limitBytes / UNSENT_LIMIT_DIVISOR
     );
   }
 
   #takeRequest(call: object): PendingRequest | undefined {
-    const request = this.#requests.get(call);
-    this.#requests.delete(call);
+    const request = this.#pendingByCall.get(call);
+    this.#pendingByCall.delete(call);
     if (request !== undefined && request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLargeRequests(-1);
     return request;
   }
 
   #countLargeRequests(change: number): void {
-    this.#largeRequests += change;
-    this.#memory.hasLargePendingRequests = this.#largeRequests > 0;
-    if (this.#largeRequests === 0) this.#memory.budget.wait(this.#memory);
+    this.#largeRequestCount += change;
+    this.#memory.hasLargePendingRequests = this.#largeRequestCount > 0;
+    if (this.#largeRequestCount === 0) this.#memory.budget.wait(this.#memory);
   }
 }
 

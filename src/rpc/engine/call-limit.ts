@@ -14,13 +14,13 @@ export class CallLimit {
   inFlight = 0;
   /** How many of the calls in flight are streams. Counted only for the limit of a service. */
   streams = 0;
-  #max: number | AdaptiveLimit;
+  #maxCalls: number | AdaptiveLimit;
   /**
    * The clients that were refused and are waiting for a slot, in the order in which they get one.
    */
-  readonly #waiting: WaitingClient[] = [];
+  readonly #waitingClients: WaitingClient[] = [];
   /** Clients for which a slot is reserved. */
-  readonly #reserved = new Set<WaitingClient>();
+  readonly #reservedClients = new Set<WaitingClient>();
   /**
    * Slots are reserved for waiting clients until the calls and reservations reach this multiple of
    * the limit. High-priority calls may exceed an adaptive limit, so the multiple follows the most
@@ -34,13 +34,13 @@ export class CallLimit {
   #stuckTimer: ScheduledTask | undefined;
 
   constructor(max: number | AdaptiveLimit, clock: Clock) {
-    this.#max = max;
+    this.#maxCalls = max;
     this.#clock = clock;
   }
 
   /** Changes the limit. Calls in flight continue, and count against the new limit. */
   resize(max: number | AdaptiveLimit): void {
-    this.#max = max;
+    this.#maxCalls = max;
     this.#reservationFactor = 1;
     this.#stuckTimer?.cancel();
     this.#stuckTimer = undefined;
@@ -49,26 +49,26 @@ export class CallLimit {
 
   /** Whether clients wait for a slot. */
   get hasWaiting(): boolean {
-    return this.#waiting.length > 0;
+    return this.#waitingClients.length > 0;
   }
 
   /** The limit if it is a fixed number, or undefined if it is adaptive. */
   get fixedMax(): number | undefined {
-    return typeof this.#max === 'number' ? this.#max : undefined;
+    return typeof this.#maxCalls === 'number' ? this.#maxCalls : undefined;
   }
 
   /** The current limit as a whole number, for reports to operators. */
   get capacity(): number {
-    return Math.ceil(this.#currentMax);
+    return Math.ceil(this.#currentMaxCalls);
   }
 
   /** Whether a call must be refused. */
   get isFull(): boolean {
-    return this.inFlight >= this.#currentMax;
+    return this.inFlight >= this.#currentMaxCalls;
   }
 
-  get #currentMax(): number {
-    return typeof this.#max === 'number' ? this.#max : this.#max.max;
+  get #currentMaxCalls(): number {
+    return typeof this.#maxCalls === 'number' ? this.#maxCalls : this.#maxCalls.max;
   }
 
   /**
@@ -78,21 +78,22 @@ export class CallLimit {
    */
   isFullFor(peer: object, metadata: Metadata = NO_METADATA): boolean {
     let { inFlight } = this;
-    if (this.#reserved.size > 0) for (const client of this.#reserved) if (client.peer !== peer) inFlight++;
-    if (typeof this.#max === 'number') return inFlight >= this.#max;
+    if (this.#reservedClients.size > 0)
+      for (const client of this.#reservedClients) if (client.peer !== peer) inFlight++;
+    if (typeof this.#maxCalls === 'number') return inFlight >= this.#maxCalls;
     const limitFactor = 1 + PRIORITY_HEADROOM * importanceOf(metadata);
-    if (inFlight < this.#max.max * limitFactor) {
+    if (inFlight < this.#maxCalls.max * limitFactor) {
       this.#reservationFactor = Math.max(1, limitFactor);
       return false;
     }
-    this.#max.recordLimitReached();
+    this.#maxCalls.recordLimitReached();
     this.#watchForStuck();
     return true;
   }
 
   /** Whether a slot is reserved for this client. */
   hasReserved(peer: object): boolean {
-    return this.#reserved.size > 0 && this.#reservationOf(peer) !== undefined;
+    return this.#reservedClients.size > 0 && this.#reservationOf(peer) !== undefined;
   }
 
   /** Ends a reservation of `peer`, because a call from that client has been admitted or refused. */
@@ -101,19 +102,19 @@ export class CallLimit {
   }
 
   #reservationOf(peer: object): WaitingClient | undefined {
-    for (const client of this.#reserved) if (client.peer === peer) return client;
+    for (const client of this.#reservedClients) if (client.peer === peer) return client;
     return undefined;
   }
 
   #watchForStuck(): void {
-    const [max, clock] = [this.#max, this.#clock];
-    if (typeof max === 'number') return;
+    const [maxCalls, clock] = [this.#maxCalls, this.#clock];
+    if (typeof maxCalls === 'number') return;
     const addSlot = (): void => {
       this.#stuckTimer = undefined;
-      max.addSlot(clock.now(), this.streams);
+      maxCalls.addSlot(clock.now(), this.streams);
       this.#reserveFreeSlots();
     };
-    this.#stuckTimer ??= clock.schedule(max.stuckMs, addSlot, { unref: true });
+    this.#stuckTimer ??= clock.schedule(maxCalls.stuckMs, addSlot, { unref: true });
   }
 
   /**
@@ -123,16 +124,16 @@ export class CallLimit {
    * call's duration, and 100 ms at most.
    */
   keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, ms: number): void {
-    const [next] = this.#waiting;
-    if (next === undefined || priorityOf(call.metadata) <= next.priority) return;
-    const leave = (): void => {
-      timer.cancel();
-      this.#reserved.delete(client);
+    const [nextWaitingClient] = this.#waitingClients;
+    if (nextWaitingClient === undefined || priorityOf(call.metadata) <= nextWaitingClient.priority) return;
+    const leaveQueue = (): void => {
+      expiryTimer.cancel();
+      this.#reservedClients.delete(client);
       this.#reserveFreeSlots();
     };
-    const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave };
-    const timer = this.#clock.schedule(Math.min(ms / 4, MAX_URGENT_RESERVATION_MS), leave, { unref: true });
-    this.#reserved.add(client);
+    const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave: leaveQueue };
+    const expiryTimer = this.#clock.schedule(Math.min(ms / 4, MAX_URGENT_RESERVATION_MS), leaveQueue, { unref: true });
+    this.#reservedClients.add(client);
   }
 
   /**
@@ -141,11 +142,11 @@ export class CallLimit {
    */
   callEnded(startedAt = 0, endedAt?: number, isAbandoned = false): void {
     this.inFlight--;
-    if (typeof this.#max !== 'number') {
+    if (typeof this.#maxCalls !== 'number') {
       this.#stuckTimer?.cancel();
       this.#stuckTimer = undefined;
-      this.#max.recordSlotFreed(startedAt);
-      if (endedAt !== undefined) this.#max.recordDuration(startedAt, endedAt, isAbandoned);
+      this.#maxCalls.recordSlotFreed(startedAt);
+      if (endedAt !== undefined) this.#maxCalls.recordDuration(startedAt, endedAt, isAbandoned);
     }
     if (this.hasWaiting) this.#reserveFreeSlots();
   }
@@ -161,34 +162,38 @@ export class CallLimit {
     const hasLeft = new Deferred<void>();
     // The abort signals call this function directly. The `finally` block alone is not enough,
     // because the generator stays suspended at `yield` while the client grants no credit.
-    const leave = (): void => {
+    const leaveQueue = (): void => {
       hasLeft.resolve();
-      const index = this.#waiting.indexOf(client);
-      if (index >= 0) this.#waiting.splice(index, 1);
-      this.#reserved.delete(client);
+      const index = this.#waitingClients.indexOf(client);
+      if (index >= 0) this.#waitingClients.splice(index, 1);
+      this.#reservedClients.delete(client);
       this.#reserveFreeSlots();
     };
-    const client: WaitingClient = { peer, priority, reservation: new Deferred(), leave };
-    const removeListeners = signals.map((signal) => onAbort(signal, leave));
-    this.#waiting.splice(this.#waiting.findLastIndex((other) => other.priority >= priority) + 1, 0, client);
+    const client: WaitingClient = { peer, priority, reservation: new Deferred(), leave: leaveQueue };
+    const removeListeners = signals.map((signal) => onAbort(signal, leaveQueue));
+    this.#waitingClients.splice(
+      this.#waitingClients.findLastIndex((other) => other.priority >= priority) + 1,
+      0,
+      client,
+    );
     this.#reserveFreeSlots();
     try {
       await Promise.race([client.reservation.promise, hasLeft.promise]);
-      if (this.#reserved.has(client)) yield undefined;
+      if (this.#reservedClients.has(client)) yield undefined;
       await hasLeft.promise;
       return undefined;
     } finally {
-      for (const stop of removeListeners) stop();
-      leave();
+      for (const removeListener of removeListeners) removeListener();
+      leaveQueue();
     }
   }
 
   #reserveFreeSlots(): void {
     while (this.hasWaiting) {
-      if (this.inFlight + this.#reserved.size >= this.#currentMax * this.#reservationFactor)
+      if (this.inFlight + this.#reservedClients.size >= this.#currentMaxCalls * this.#reservationFactor)
         return this.#watchForStuck();
-      const client = this.#waiting.shift() as WaitingClient;
-      this.#reserved.add(client);
+      const client = this.#waitingClients.shift() as WaitingClient;
+      this.#reservedClients.add(client);
       client.reservation.resolve();
     }
   }

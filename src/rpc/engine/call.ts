@@ -26,24 +26,24 @@ export interface TableEntry<T> {
  */
 export class CallTable<T extends TableEntry<T>> {
   #buckets: (T | undefined)[] = emptyBuckets(MIN_BUCKETS);
-  #shift = shiftFor(MIN_BUCKETS);
-  #size = 0;
-  readonly #factor: number;
+  #hashShift = hashShiftFor(MIN_BUCKETS);
+  #entryCount = 0;
+  readonly #hashMultiplier: number;
 
   /**
    * If the peer chooses the ids, pass a `seed` that the peer cannot guess. Otherwise the peer could
    * choose ids that all fall into one bucket (hash flooding).
    */
   constructor(seed = 0) {
-    this.#factor = GOLDEN_RATIO_FACTOR ^ (seed << 1);
+    this.#hashMultiplier = GOLDEN_RATIO_FACTOR ^ (seed << 1);
   }
 
   get size(): number {
-    return this.#size;
+    return this.#entryCount;
   }
 
   get(id: number): T | undefined {
-    let entry = this.#buckets[Math.imul(id, this.#factor) >>> this.#shift];
+    let entry = this.#buckets[Math.imul(id, this.#hashMultiplier) >>> this.#hashShift];
     while (entry !== undefined && entry.id !== id) entry = entry.nextInTable;
     return entry;
   }
@@ -54,53 +54,53 @@ export class CallTable<T extends TableEntry<T>> {
 
   /** Adds a call whose id is not in the table. */
   add(entry: T): void {
-    if (this.#size === this.#buckets.length) this.#resize(this.#size * 2);
+    if (this.#entryCount === this.#buckets.length) this.#resize(this.#entryCount * 2);
     this.#insert(entry);
-    this.#size++;
+    this.#entryCount++;
   }
 
   /** Removes the call with this id, if there is one. */
   delete(id: number): void {
     const buckets = this.#buckets;
-    const bucket = Math.imul(id, this.#factor) >>> this.#shift;
-    let previous: T | undefined;
-    let entry = buckets[bucket];
+    const bucketIndex = Math.imul(id, this.#hashMultiplier) >>> this.#hashShift;
+    let previousEntry: T | undefined;
+    let entry = buckets[bucketIndex];
     while (entry !== undefined && entry.id !== id) {
-      previous = entry;
+      previousEntry = entry;
       entry = entry.nextInTable;
     }
     if (entry === undefined) return;
-    if (previous === undefined) buckets[bucket] = entry.nextInTable;
-    else previous.nextInTable = entry.nextInTable;
+    if (previousEntry === undefined) buckets[bucketIndex] = entry.nextInTable;
+    else previousEntry.nextInTable = entry.nextInTable;
     entry.nextInTable = undefined;
-    this.#size--;
-    if (this.#size === 0 && buckets.length > SHRINK_ABOVE_BUCKETS) this.#resize(MIN_BUCKETS);
+    this.#entryCount--;
+    if (this.#entryCount === 0 && buckets.length > SHRINK_ABOVE_BUCKETS) this.#resize(MIN_BUCKETS);
   }
 
   /** Returns a snapshot of the calls, in no particular order. */
   values(): T[] {
     const entries: T[] = [];
-    for (const first of this.#buckets)
-      for (let entry = first; entry !== undefined; entry = entry.nextInTable) entries.push(entry);
+    for (const bucketHead of this.#buckets)
+      for (let entry = bucketHead; entry !== undefined; entry = entry.nextInTable) entries.push(entry);
     return entries;
   }
 
   clear(): void {
     for (const entry of this.values()) entry.nextInTable = undefined;
-    this.#size = 0;
+    this.#entryCount = 0;
     this.#resize(MIN_BUCKETS);
   }
 
   #insert(entry: T): void {
-    const bucket = Math.imul(entry.id, this.#factor) >>> this.#shift;
-    entry.nextInTable = this.#buckets[bucket];
-    this.#buckets[bucket] = entry;
+    const bucketIndex = Math.imul(entry.id, this.#hashMultiplier) >>> this.#hashShift;
+    entry.nextInTable = this.#buckets[bucketIndex];
+    this.#buckets[bucketIndex] = entry;
   }
 
   #resize(buckets: number): void {
-    const entries = this.#size === 0 ? [] : this.values();
+    const entries = this.#entryCount === 0 ? [] : this.values();
     this.#buckets = emptyBuckets(buckets);
-    this.#shift = shiftFor(buckets);
+    this.#hashShift = hashShiftFor(buckets);
     for (const entry of entries) this.#insert(entry);
   }
 }
@@ -113,7 +113,7 @@ function emptyBuckets<T>(count: number): (T | undefined)[] {
  * Returns the right shift that turns a 32-bit hash into a bucket index. The index uses the upper
  * bits, because multiplication mixes those best.
  */
-function shiftFor(buckets: number): number {
+function hashShiftFor(buckets: number): number {
   return Math.clz32(buckets) + 1;
 }
 
@@ -137,29 +137,29 @@ export class CallDeadlines implements DeadlineEntry {
   /** The time of the next sweep. */
   deadlineAt: number = Number.POSITIVE_INFINITY;
   heapIndex: number = NOT_IN_HEAP;
-  readonly #timer: DeadlineTimer;
+  readonly #deadlineTimer: DeadlineTimer;
   readonly #calls: { values(): readonly Call[] };
 
   /** `calls` are the calls in flight. */
   constructor(timer: DeadlineTimer, calls: { values(): readonly Call[] }) {
-    this.#timer = timer;
+    this.#deadlineTimer = timer;
     this.#calls = calls;
   }
 
   /** Starts tracking a call whose `deadlineAt` is `remainingMs` from now. */
   begin(call: Call, remainingMs: number): void {
-    if (remainingMs < NEAR_MS) this.#timer.add(call);
-    else if (call.deadlineAt - SWEEP_LEAD_MS < this.deadlineAt) this.#sweepAt(call.deadlineAt - SWEEP_LEAD_MS);
+    if (remainingMs < NEAR_DEADLINE_MS) this.#deadlineTimer.add(call);
+    else if (call.deadlineAt - SWEEP_LEAD_MS < this.deadlineAt) this.#scheduleSweep(call.deadlineAt - SWEEP_LEAD_MS);
   }
 
   /** Stops tracking a call that has ended. */
   end(call: Call): void {
-    this.#timer.remove(call);
+    this.#deadlineTimer.remove(call);
   }
 
   /** Cancels the next sweep, because the connection and all its calls have ended. */
   stop(): void {
-    this.#timer.remove(this);
+    this.#deadlineTimer.remove(this);
     this.deadlineAt = Number.POSITIVE_INFINITY;
   }
 
@@ -168,28 +168,28 @@ export class CallDeadlines implements DeadlineEntry {
    * sweep for the remaining calls.
    */
   onDeadline(now: number): void {
-    let earliest = Number.POSITIVE_INFINITY;
+    let earliestDeadline = Number.POSITIVE_INFINITY;
     for (const call of this.#calls.values()) {
       if (call.heapIndex !== NOT_IN_HEAP) continue;
-      if (call.deadlineAt - now < NEAR_MS) this.#timer.add(call);
-      else if (call.deadlineAt < earliest) earliest = call.deadlineAt;
+      if (call.deadlineAt - now < NEAR_DEADLINE_MS) this.#deadlineTimer.add(call);
+      else if (call.deadlineAt < earliestDeadline) earliestDeadline = call.deadlineAt;
     }
     this.deadlineAt = Number.POSITIVE_INFINITY;
-    if (earliest !== Number.POSITIVE_INFINITY) this.#sweepAt(earliest - SWEEP_LEAD_MS);
+    if (earliestDeadline !== Number.POSITIVE_INFINITY) this.#scheduleSweep(earliestDeadline - SWEEP_LEAD_MS);
   }
 
-  #sweepAt(at: number): void {
+  #scheduleSweep(at: number): void {
     this.deadlineAt = at;
-    this.#timer.add(this);
+    this.#deadlineTimer.add(this);
   }
 }
 
 /** A call whose deadline is less than this far away is added to the timer's heap. */
-const NEAR_MS = 512;
+const NEAR_DEADLINE_MS = 512;
 
 /**
- * How long before the earliest deadline the sweep runs. This is half of {@link NEAR_MS}, so the
- * sweep finds the call in time even if the timer fires a little late.
+ * How long before the earliest deadline the sweep runs. This is half of {@link NEAR_DEADLINE_MS},
+ * so the sweep finds the call in time even if the timer fires a little late.
  */
 const SWEEP_LEAD_MS = 256;
 

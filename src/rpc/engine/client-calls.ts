@@ -35,7 +35,7 @@ export class ClientCalls implements ConnectionCalls {
   readonly #events: ClientConnectionEvents;
   readonly #calls = new CallTable<ClientCall>();
   readonly #deadlines: CallDeadlines;
-  readonly #served = new ServedMethods();
+  readonly #servedMethods = new ServedMethods();
   /** Calls started in this tick whose deadline is not set yet. */
   readonly #callsWithoutDeadline: ClientCall[] = [];
   /** The id of the last call that was sent before the server's HELLO arrived. */
@@ -115,7 +115,7 @@ export class ClientCalls implements ConnectionCalls {
     if (startError) throw startError;
     const { kind } = call.method;
     const methodReference =
-      connection.hello === undefined ? call.method : this.#served.referenceTo(call.method, this.address);
+      connection.hello === undefined ? call.method : this.#servedMethods.referenceTo(call.method, this.address);
     call.lane = connection.chooseLane(kind !== 'unary');
     call.id = this.lastId + 1;
     this.#writeRequest(call, methodReference, options);
@@ -163,7 +163,7 @@ export class ClientCalls implements ConnectionCalls {
    * registered later.
    */
   hasAnnounced(name: string): boolean {
-    return this.#served.has(name);
+    return this.#servedMethods.has(name);
   }
 
   /**
@@ -171,7 +171,7 @@ export class ClientCalls implements ConnectionCalls {
    * {@link learnLayout}.
    */
   mustCompare(method: AnyMethod): boolean {
-    return this.connection.hello !== undefined && this.#served.mustCompare(method);
+    return this.connection.hello !== undefined && this.#servedMethods.mustCompare(method);
   }
 
   /**
@@ -180,7 +180,7 @@ export class ClientCalls implements ConnectionCalls {
    * that describes the difference.
    */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined): void {
-    this.#served.learnLayout(method, served, this.address);
+    this.#servedMethods.learnLayout(method, served, this.address);
   }
 
   /**
@@ -192,7 +192,7 @@ export class ClientCalls implements ConnectionCalls {
     if (this.connection.sending.isEncoding)
       return void Promise.resolve().then(() => this.cancel(call, error, keepsItems));
     call.lane?.sendEmpty(FrameType.CANCEL, call.id);
-    this.#finish(call);
+    this.#finishCall(call);
     call.inbound?.finish(error);
     // Drop the unread messages at once, because they hold credit that other calls need.
     if (!keepsItems) call.inbound?.discard();
@@ -219,7 +219,7 @@ export class ClientCalls implements ConnectionCalls {
 
   onOpen(hello: Hello): void {
     this.#lastEarlyId = this.lastId;
-    this.#served.learn(hello.methods);
+    this.#servedMethods.learn(hello.methods);
     this.#events.onOpen();
   }
 
@@ -253,7 +253,7 @@ export class ClientCalls implements ConnectionCalls {
     this.#deadlines.stop();
     if (this.#hasGoaway) fromShutdown(error);
     for (const call of calls) {
-      this.#finish(call);
+      this.#finishCall(call);
       const wasSentBeforeHello = this.connection.hello === undefined && error.code !== 'CANCELLED';
       call.onEnded(wasSentBeforeHello ? notOpenYetError(this.address, error) : error);
     }
@@ -263,14 +263,14 @@ export class ClientCalls implements ConnectionCalls {
   #onResponse(call: ClientCall | undefined, frame: Frame): void {
     if (!call) return;
     if (call.inbound) return this.#failWrongKind(call, 'a single response');
-    const start = (frame.flags & FrameFlag.METADATA) === 0 ? frame.start : this.#takeMetadata(call, frame);
+    const bodyStart = (frame.flags & FrameFlag.METADATA) === 0 ? frame.start : this.#takeMetadata(call, frame);
     if (call.isEnded) return;
-    if ((frame.flags & FrameFlag.MORE) === 0 && frame.end - start <= this.connection.settings.maxMessageBytes) {
-      this.#finish(call);
-      return call.onResponse(frame.bytes, start, frame.end);
+    if ((frame.flags & FrameFlag.MORE) === 0 && frame.end - bodyStart <= this.connection.settings.maxMessageBytes) {
+      this.#finishCall(call);
+      return call.onResponse(frame.bytes, bodyStart, frame.end);
     }
     if (call.whole) return this.connection.violate('a second RESPONSE for one call');
-    if (call.receiveFirst(this.connection, frame, start) === 'tooLarge') this.#failTooLarge(call);
+    if (call.receiveFirst(this.connection, frame, bodyStart) === 'tooLarge') this.#failTooLarge(call);
   }
 
   #onMessage(frame: Frame): void {
@@ -278,13 +278,14 @@ export class ClientCalls implements ConnectionCalls {
     if (!receiving.take(frame)) return this.connection.violate('more bytes than the connection has credit for');
     const call = this.#callOf(frame);
     if (!call) return receiving.giveBack(frame.charge);
-    const outcome = call.receive(frame);
-    if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
-    if (outcome === 'tooLarge') return this.#failTooLarge(call);
-    if (outcome === 'unexpected') return this.#failWrongKind(call, 'a stream');
-    if (outcome !== 'complete' || !call.whole) return;
+    const receiveOutcome = call.receive(frame);
+    if (receiveOutcome === 'overdrawn')
+      return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
+    if (receiveOutcome === 'tooLarge') return this.#failTooLarge(call);
+    if (receiveOutcome === 'unexpected') return this.#failWrongKind(call, 'a stream');
+    if (receiveOutcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
-    this.#finish(call);
+    this.#finishCall(call);
     call.onResponse(bytes, start, end);
   }
 
@@ -294,29 +295,29 @@ export class ClientCalls implements ConnectionCalls {
     if (call.inbound.isPartial) return this.connection.violate('END in the middle of a message');
     if ((frame.flags & FrameFlag.METADATA) !== 0) this.#takeMetadata(call, frame);
     if (call.isEnded) return;
-    this.#finish(call);
+    this.#finishCall(call);
     call.onEnded(undefined);
   }
 
   #onError(call: ClientCall | undefined, frame: Frame): void {
     if (!call) return;
     const { reader, settings } = this.connection;
-    const received = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
+    const receivedError = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
     // A call that was sent before the server's HELLO could not respect the server's `maxCalls` or
     // its definition of the method. If either may be the cause, report an error that leads to a
     // retry.
     const exceededMaxCalls =
-      received.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
+      receivedError.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
     const error =
-      exceededMaxCalls || this.mustCompare(call.method) ? notOpenYetError(this.address, received) : received;
+      exceededMaxCalls || this.mustCompare(call.method) ? notOpenYetError(this.address, receivedError) : receivedError;
     if (this.#hasGoaway) fromShutdown(error);
-    this.#finish(call);
-    const checked =
+    this.#finishCall(call);
+    const checkedError =
       error.details instanceof Promise
         ? error.details.then((details) => changedError(error, { details }))
-        : call.checkRequest(error, this.#served.otherLayouts.get(call.method));
-    if (checked === undefined) return call.onEnded(error);
-    call.waitForSchema(checked).then(
+        : call.checkRequest(error, this.#servedMethods.otherLayouts.get(call.method));
+    if (checkedError === undefined) return call.onEnded(error);
+    call.waitForSchema(checkedError).then(
       (final) => call.onEnded(final),
       (thrown: RpcError) => call.onEnded(thrown),
     );
@@ -332,7 +333,7 @@ export class ClientCalls implements ConnectionCalls {
     this.#isDraining = true;
     for (const call of this.#calls.values()) {
       if (call.id <= lastAcceptedId) continue;
-      this.#finish(call);
+      this.#finishCall(call);
       call.onEnded(
         new RpcError('UNAVAILABLE', `${this.address} did not accept ${call.method.name}: ${reason}`, {
           notTaken: true,
@@ -380,15 +381,15 @@ export class ClientCalls implements ConnectionCalls {
   /** Returns the error that prevents the call from starting on this connection, if there is one. */
   #startError(call: ClientCall): RpcError | undefined {
     const { hello, closed } = this.connection;
-    const inFlight = this.#calls.size;
-    if (hello && inFlight < hello.maxCalls && !closed && !this.#isDraining) return undefined;
+    const callsInFlight = this.#calls.size;
+    if (hello && callsInFlight < hello.maxCalls && !closed && !this.#isDraining) return undefined;
     if (this.#isDraining)
       return new RpcError('UNAVAILABLE', `${this.address} is shutting down and accepts no new calls`, {
         notTaken: true,
       });
     if (closed) return new RpcError(closed.code, closed.message, { notTaken: true, cause: closed });
     if (!hello) return call.canGoEarly ? undefined : notOpenYetError(this.address);
-    const message = `${inFlight} calls are in flight to ${this.address}, which is its limit (maxCalls). Make fewer at once, or raise the limit there`;
+    const message = `${callsInFlight} calls are in flight to ${this.address}, which is its limit (maxCalls). Make fewer at once, or raise the limit there`;
     return new RpcError('RESOURCE_EXHAUSTED', message, { notTaken: true });
   }
 
@@ -397,33 +398,33 @@ export class ClientCalls implements ConnectionCalls {
     const lane = call.lane as FrameLane;
     const { out } = lane;
     const hasSingleRequest = call.method.kind === 'unary' || call.method.kind === 'serverStreaming';
-    const start = out.begin(
+    const frameStart = out.begin(
       FrameType.REQUEST,
       (hasSingleRequest ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0),
       call.id,
     );
     const remainingMs = options.timeoutMs === 0 ? Number.POSITIVE_INFINITY : options.timeoutMs;
     try {
-      const head = { method: methodReference, remainingMs, metadata: options.metadata };
-      out.addFlags(start, writeRequestHead(head, out.writer, connection.settings.maxMetadataBytes));
+      const requestHead = { method: methodReference, remainingMs, metadata: options.metadata };
+      out.addFlags(frameStart, writeRequestHead(requestHead, out.writer, connection.settings.maxMetadataBytes));
     } catch (error) {
-      lane.dropFrame(start);
+      lane.dropFrame(frameStart);
       throw error;
     }
     if (hasSingleRequest) {
-      const size = encodeInto(lane, start, call.method.request, options.request, connection.sending);
-      if (size > MAX_FRAME_PAYLOAD_BYTES && connection.hello === undefined) {
+      const bodyBytes = encodeInto(lane, frameStart, call.method.request, options.request, connection.sending);
+      if (bodyBytes > MAX_FRAME_PAYLOAD_BYTES && connection.hello === undefined) {
         // The frames after the first need credit, and the server grants that only in its HELLO.
-        lane.dropFrame(start);
+        lane.dropFrame(frameStart);
         throw notOpenYetError(this.address);
       }
-      if (size > MAX_FRAME_PAYLOAD_BYTES) return call.sendInParts(connection, start);
+      if (bodyBytes > MAX_FRAME_PAYLOAD_BYTES) return call.sendInParts(connection, frameStart);
     }
-    out.finish(start);
+    out.finish(frameStart);
     lane.flushSoon();
   }
 
-  #finish(call: ClientCall): void {
+  #finishCall(call: ClientCall): void {
     if (call.isEnded) return;
     call.isEnded = true;
     this.#calls.delete(call.id);
@@ -450,8 +451,8 @@ export class ClientCalls implements ConnectionCalls {
     } catch (thrown) {
       if (thrown instanceof MalformedBytesError) throw thrown;
       const { code, message } = RpcError.from(thrown);
-      const text = `The metadata in the response to ${call.method.name}: ${message}`;
-      this.cancel(call, new RpcError(code, text, { retryable: false, cause: thrown }));
+      const errorMessage = `The metadata in the response to ${call.method.name}: ${message}`;
+      this.cancel(call, new RpcError(code, errorMessage, { retryable: false, cause: thrown }));
       return frame.end;
     }
   }
@@ -599,16 +600,16 @@ function readCallError(
   frame: Frame,
   using: { readonly reader: ByteReader; readonly maxMetadataBytes: number },
 ): RpcError {
-  const payload = readError(using.reader.reset(frame.bytes, frame.start, frame.end), using.maxMetadataBytes);
-  const { code, message, retryable, retryAfterMs, details } = payload;
+  const errorPayload = readError(using.reader.reset(frame.bytes, frame.start, frame.end), using.maxMetadataBytes);
+  const { code, message, retryable, retryAfterMs, details } = errorPayload;
   const notTaken = (frame.flags & FrameFlag.NOT_TAKEN) !== 0;
-  const refusal = notTaken ? takeRefusalReason(payload.metadata) : undefined;
+  const refusalReason = notTaken ? takeRefusalReason(errorPayload.metadata) : undefined;
   return peerError(code, message, {
     retryable,
-    metadata: refusal?.metadata ?? payload.metadata,
+    metadata: refusalReason?.metadata ?? errorPayload.metadata,
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
     notTaken,
-    details: details === undefined ? refusal?.details : decodeDetails(method, details),
+    details: details === undefined ? refusalReason?.details : decodeDetails(method, details),
   });
 }
 
@@ -621,8 +622,8 @@ function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   try {
     const reader = new ByteReader(details);
     reader.isSharing = false;
-    const decoded = method.error.decode(reader);
-    return decoded instanceof Promise ? decoded.catch(() => details) : decoded;
+    const decodedDetails = method.error.decode(reader);
+    return decodedDetails instanceof Promise ? decodedDetails.catch(() => details) : decodedDetails;
   } catch (error) {
     if (error instanceof MalformedBytesError) return details;
     throw error;

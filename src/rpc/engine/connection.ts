@@ -50,7 +50,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly clock: Clock;
   readonly scope: AsyncScope;
   /** A shared reader for the payload of the current frame. It is reset for each frame. */
-  readonly reader: ByteReader = new ByteReader(EMPTY);
+  readonly reader: ByteReader = new ByteReader(EMPTY_BUFFER);
   readonly lanes: FrameLane[] = [];
   bulkLane: FrameLane | undefined;
   /** The peer's HELLO; undefined while opening. */
@@ -68,13 +68,13 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #calls: ConnectionCalls;
   readonly #environment: CallEnvironment;
   readonly #dirtyLanes: FrameLane[] = [];
-  readonly #flush = (): void => {
+  readonly #flushTask = (): void => {
     this.#flushLanes();
     // `onFlushed` may start queued handlers, so the flush in `close` does not call it. Such a
     // handler could call `close` again, which would recurse until the stack overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
-  readonly #batch: ItemBatch;
+  readonly #itemBatch: ItemBatch;
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
   /**
@@ -96,7 +96,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.transport = transport;
     this.settings = settings;
     this.clock = environment.clock;
-    this.scope = options.scope ?? NO_SCOPE;
+    this.scope = options.scope ?? NO_ASYNC_SCOPE;
     this.#environment = environment;
     this.#calls = calls;
     this.isServer = isServer;
@@ -108,9 +108,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
     this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () =>
-      this.#deferredClose ? this.#end(this.#deferredClose) : this.flushSoon(),
+      this.#deferredClose ? this.#endConnection(this.#deferredClose) : this.flushSoon(),
     );
-    this.#batch = new ItemBatch(environment.clock, () => {
+    this.#itemBatch = new ItemBatch(environment.clock, () => {
       if (this.#dirtyLanes.length > 0) this.flushSoon();
     });
     this.liveness = new Liveness(this, environment.deadlines, isServer);
@@ -149,9 +149,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
    * instead if every lane is in use and the peer allows another.
    */
   chooseLane(isStreaming: boolean): FrameLane {
-    const best = leastLoaded(this.lanes, this.bulkLane);
-    if (!isStreaming || best.load === 0) return best;
-    return this.#openLane() ?? best;
+    const leastLoadedLane = leastLoaded(this.lanes, this.bulkLane);
+    if (!isStreaming || leastLoadedLane.load === 0) return leastLoadedLane;
+    return this.#openLane() ?? leastLoadedLane;
   }
 
   /**
@@ -190,7 +190,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.bulkLane?.sendEmpty(FrameType.BULK, 0);
   }
 
-  #onBulk(lane: FrameLane): void {
+  #onBulkLaneFrame(lane: FrameLane): void {
     if (!this.isServer || lane.index === 0 || this.bulkLane)
       return this.violate('BULK is for one further lane of the client');
     this.bulkLane = lane;
@@ -205,7 +205,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   close(code: number, reason: string): void {
     if (this.closed) return;
     this.#flushLanes();
-    this.#end({ code, reason, by: 'local' });
+    this.#endConnection({ code, reason, by: 'local' });
     this.transport.close(code, reason);
   }
 
@@ -214,8 +214,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
    * That happens when this server has been given an address that a worker of that cluster had.
    */
   expectCluster(hello: Hello | undefined = this.hello): void {
-    const [expectedName, ownName] = [hello?.clusterName, this.#calls.clusterName];
-    if (expectedName !== undefined && ownName !== undefined && expectedName !== ownName)
+    const [expectedName, ownClusterName] = [hello?.clusterName, this.#calls.clusterName];
+    if (expectedName !== undefined && ownClusterName !== undefined && expectedName !== ownClusterName)
       this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
   }
 
@@ -229,7 +229,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   onClose(info: CloseInfo): void {
     // A client first handles the responses that have arrived but were paused. A server drops paused
     // requests, because it could no longer respond to them.
-    if (this.isServer || !this.readSlice.isWaiting) this.#end(info);
+    if (this.isServer || !this.readSlice.isWaiting) this.#endConnection(info);
     else this.#deferredClose = info;
   }
 
@@ -245,7 +245,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   endInput(): void {
     // Release the last chunk of input, so that an idle connection does not keep it in memory.
-    this.reader.reset(EMPTY, 0, 0);
+    this.reader.reset(EMPTY_BUFFER, 0, 0);
   }
 
   onFrame(lane: FrameLane, frame: Frame): void {
@@ -286,7 +286,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
         if (lane.backlogBytes > 0) return;
         return lane.sendPing(FrameType.PONG, this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
       case FrameType.BULK:
-        return this.#onBulk(lane);
+        return this.#onBulkLaneFrame(lane);
       case FrameType.MOVE:
         if (this.#calls.find(frame.callId)) lane.sendEmpty(FrameType.MOVED, frame.callId);
         return;
@@ -350,9 +350,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /** How many bytes the lanes have been given since the transport's buffers became full. */
   get backlogBytes(): number {
-    let bytes = 0;
-    for (const lane of this.lanes) bytes += lane.backlogBytes;
-    return bytes;
+    let totalBytes = 0;
+    for (const lane of this.lanes) totalBytes += lane.backlogBytes;
+    return totalBytes;
   }
 
   /**
@@ -382,8 +382,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       MIN_BACKLOG_CALLS,
     );
     const isTooLarge = backlogBytes > 2 * maxCalls * MAX_FRAME_PAYLOAD_BYTES;
-    const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
-    if (!isTooLarge && !isStuck) return this.#calls.onBacklog?.();
+    const hasStalledLane = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
+    if (!isTooLarge && !hasStalledLane) return this.#calls.onBacklog?.();
     // Close in the next tick, because this method runs in the middle of a write. The call that is
     // writing may not be in the call table yet, and would then never be told of the close.
     this.#environment.nextTick(() =>
@@ -399,9 +399,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   #onCredit(frame: Frame): void {
-    const bytes = this.reader.reset(frame.bytes, frame.start, frame.end).readVarint();
+    const creditBytes = this.reader.reset(frame.bytes, frame.start, frame.end).readVarint();
     const sender = frame.callId === 0 ? this.sending : this.#calls.find(frame.callId)?.outbound;
-    if (sender?.addCredit(bytes) === false) this.violate('more credit than can be counted');
+    if (sender?.addCredit(creditBytes) === false) this.violate('more credit than can be counted');
   }
 
   #onPull(frame: Frame): void {
@@ -414,9 +414,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #onHello(lane: FrameLane, frame: Frame): void {
     if (frame.type !== FrameType.HELLO) return this.violate(`${frameName(frame.type)} came before HELLO`);
     if (lane.index !== 0) return this.violate('HELLO came on another lane than the first');
-    const outcome = this.#helloParts.add(frame);
-    if (outcome === 'tooLarge') return this.violate(`a HELLO of more than ${this.#maxHelloBytes} bytes`);
-    if (outcome === 'partial') return;
+    const assemblyOutcome = this.#helloParts.add(frame);
+    if (assemblyOutcome === 'tooLarge') return this.violate(`a HELLO of more than ${this.#maxHelloBytes} bytes`);
+    if (assemblyOutcome === 'partial') return;
     const { bytes, start, end } = this.#helloParts;
     const hello = readHello(new ByteReader(bytes, start, end), !this.isServer);
     this.#helloParts.clear();
@@ -447,21 +447,21 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #sendHello(): void {
     const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes, clusterName } = this.settings;
     const lane = this.lanes[0] as FrameLane;
-    const limits = {
+    const announcedLimits = {
       maxMessageBytes,
       maxCalls: this.isServer ? maxCalls : 0,
       maxLanes,
       callCreditBytes,
       connectionCreditBytes,
     };
-    const features =
+    const featureFlags =
       (this.confirmsStreams ? CONFIRMS_STREAMS : 0) | (this.isServer && this.#maxLanes > 1 ? TAKES_BULK_LANE : 0);
     writeHelloFrames(
       {
         minVersion: VERSIONS.min,
         maxVersion: VERSIONS.max,
-        features,
-        ...limits,
+        features: featureFlags,
+        ...announcedLimits,
         methods: this.#calls.methods,
         clusterName,
       },
@@ -482,7 +482,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   flushSoon(): void {
     if (this.#isFlushScheduled || this.closed) return;
     this.#isFlushScheduled = true;
-    this.#environment.nextTick(this.#flush);
+    this.#environment.nextTick(this.#flushTask);
   }
 
   /**
@@ -490,7 +490,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
    * streams (see {@link ItemBatch}). Resolves when the item has been flushed.
    */
   flushBatched(now: number): Promise<void> {
-    return this.#batch.add(now);
+    return this.#itemBatch.add(now);
   }
 
   #flushLanes(): void {
@@ -502,10 +502,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     while (this.#dirtyLanes.length > 0) this.#dirtyLanes.shift()?.endTick();
     this.#isFlushScheduled = this.sending.hasReady;
     // If senders have more than one flush may send, continue after input has been handled.
-    if (this.#isFlushScheduled) this.clock.afterInput(this.#flush);
+    if (this.#isFlushScheduled) this.clock.afterInput(this.#flushTask);
   }
 
-  #end(info: CloseInfo): void {
+  #endConnection(info: CloseInfo): void {
     if (this.closed) return;
     const error = closeError(info, { isOpen: this.hello !== undefined, address: this.transport.peer.address });
     this.closed = error;
@@ -554,8 +554,8 @@ export interface ConnectionCalls {
   onClosed(error: RpcError, info: CloseInfo): void;
 }
 
-const EMPTY = Buffer.alloc(0);
-const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.apply(self, args) };
+const EMPTY_BUFFER = Buffer.alloc(0);
+const NO_ASYNC_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.apply(self, args) };
 
 /**
  * Each chunk of input counts as this many bytes towards the read slice, in addition to its frames.

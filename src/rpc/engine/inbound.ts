@@ -36,20 +36,20 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #holdsConnectionCredit = true;
   #isRelayed = false;
   #reader: InboundReader | undefined;
-  #isWaiting = false;
+  #isReaderWaiting = false;
   #isFinished = false;
   #isDiscarded = false;
   #error: RpcError | undefined;
   /** How many more bytes the sender may send on this stream. */
-  #window: number;
+  #windowBytes: number;
   /** Credit that the reader has consumed, and that has not been granted to the sender again yet. */
   #ungrantedBytes = 0;
   /** Created at the first grant of credit, because most streams end before any grant is needed. */
-  #growth: WindowGrowth | undefined;
+  #windowGrowth: WindowGrowth | undefined;
   /** Compaction is scheduled for the end of this event-loop iteration. */
   #isCompactionDue = false;
   /** The credit used by the fragments of the incomplete message that has not been released yet. */
-  #partialCharge = 0;
+  #partialChargeBytes = 0;
   /**
    * How many bytes of the first unread message had their credit released while the message was
    * still arriving. These bytes hold no credit, so they are counted separately as memory.
@@ -65,7 +65,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     const { credit } = unfinished;
     super(unfinished, lane, callId, new MessageAssembler(credit.settings.maxMessageBytes));
     this.#credit = credit;
-    this.#window = credit.settings.callCreditBytes;
+    this.#windowBytes = credit.settings.callCreditBytes;
   }
 
   get isHeldBack(): boolean {
@@ -73,9 +73,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   releaseCredit(): void {
-    this.#growth ??= new WindowGrowth(this.#credit);
-    this.#ungrantedBytes += this.#growth.grow(this.#ungrantedBytes);
-    this.#window += this.#ungrantedBytes;
+    this.#windowGrowth ??= new WindowGrowth(this.#credit);
+    this.#ungrantedBytes += this.#windowGrowth.grow(this.#ungrantedBytes);
+    this.#windowBytes += this.#ungrantedBytes;
     this.lane.sendCredit(this.callId, this.#ungrantedBytes);
     this.#ungrantedBytes = 0;
   }
@@ -99,21 +99,21 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
    */
   receive(frame: Frame): 'ok' | 'partial' | 'overdrawn' | 'tooLarge' {
     const { charge } = frame;
-    this.#window -= charge;
-    if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
+    this.#windowBytes -= charge;
+    if (this.#windowBytes < 0 || !this.admit(frame)) return 'overdrawn';
     if (this.#isFinished || this.#isDiscarded) {
-      this.#giveBack(charge);
+      this.#returnCredit(charge);
       return 'ok';
     }
     if (this.message.isWhole(frame)) {
-      this.#deliver(frame.bytes, frame.start, frame.end, charge);
+      this.#deliverMessage(frame.bytes, frame.start, frame.end, charge);
       return 'ok';
     }
-    const outcome = this.message.add(frame);
-    this.#partialCharge += charge;
-    if (outcome === 'tooLarge') return 'tooLarge';
-    if (outcome === 'partial') {
-      if (this.#isRelayed ? this.#isWaiting : this.queue.length === 0) this.#releasePartial();
+    const assemblyOutcome = this.message.add(frame);
+    this.#partialChargeBytes += charge;
+    if (assemblyOutcome === 'tooLarge') return 'tooLarge';
+    if (assemblyOutcome === 'partial') {
+      if (this.#isRelayed ? this.#isReaderWaiting : this.queue.length === 0) this.#releasePartial();
       else this.#setSlackBytes(this.message.partialBytes() - this.message.partialLength);
       return 'partial';
     }
@@ -146,7 +146,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (!this.queue.take()) return false;
     this.#compactLater();
     if (this.#grantedBytes > 0) this.#setGrantedBytes(0);
-    this.#consume(this.queue.charge);
+    this.#consumeCharge(this.queue.charge);
     if (this.queue.length === 0 && this.message.isPartial && !this.#isRelayed) this.#releasePartial();
     return true;
   }
@@ -156,13 +156,13 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
    * only when the queue is empty and the stream has not finished.
    */
   wait(): void {
-    this.#isWaiting = true;
+    this.#isReaderWaiting = true;
     if (this.#isRelayed && this.message.isPartial) this.#releasePartial();
     this.pull();
   }
 
   pullIfWaiting(): void {
-    if (this.#isWaiting) this.pull();
+    if (this.#isReaderWaiting) this.pull();
   }
 
   /** Marks the stream as finished, with `error` if it failed. Queued messages can still be read. */
@@ -171,9 +171,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#isFinished = true;
     this.#error = error;
     this.#dropPartial();
-    this.#growth?.repay(this.queue.unreadCharge);
-    if (this.#isWaiting) {
-      this.#isWaiting = false;
+    this.#windowGrowth?.repay(this.queue.unreadCharge);
+    if (this.#isReaderWaiting) {
+      this.#isReaderWaiting = false;
       this.#reader?.onFinished(error);
     }
   }
@@ -183,7 +183,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
    * caller may never read those messages, and they must not hold up other calls.
    */
   leaveConnection(): void {
-    this.#giveBack(this.queue.unreadCharge);
+    this.#returnCredit(this.queue.unreadCharge);
     this.#holdsConnectionCredit = false;
   }
 
@@ -204,27 +204,27 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   discard(): void {
     if (this.#isDiscarded) return;
     this.#isDiscarded = true;
-    this.#isWaiting = false;
-    this.#giveBack(this.queue.unreadCharge);
+    this.#isReaderWaiting = false;
+    this.#returnCredit(this.queue.unreadCharge);
     this.queue.clear();
     this.#setGrantedBytes(0);
     this.#dropPartial();
-    this.#growth?.repay(0);
+    this.#windowGrowth?.repay(0);
   }
 
   #deliverAssembled(): void {
     const { bytes, start, end } = this.message;
     this.message.release();
-    const charge = this.#takePartialCharge();
-    if (!this.#isWaiting && end - start > charge) this.#setGrantedBytes(end - start - charge);
-    this.#deliver(bytes, start, end, charge);
+    const chargedBytes = this.#takePartialCharge();
+    if (!this.#isReaderWaiting && end - start > chargedBytes) this.#setGrantedBytes(end - start - chargedBytes);
+    this.#deliverMessage(bytes, start, end, chargedBytes);
   }
 
   #takePartialCharge(): number {
-    const charge = this.#partialCharge;
-    this.#partialCharge = 0;
+    const chargedBytes = this.#partialChargeBytes;
+    this.#partialChargeBytes = 0;
     this.#setSlackBytes(0);
-    return charge;
+    return chargedBytes;
   }
 
   #setSlackBytes(bytes: number): void {
@@ -237,10 +237,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#grantedBytes = bytes;
   }
 
-  #deliver(bytes: Buffer, start: number, end: number, charge: number): void {
-    if (this.#isWaiting) {
-      this.#isWaiting = false;
-      this.#consume(charge);
+  #deliverMessage(bytes: Buffer, start: number, end: number, charge: number): void {
+    if (this.#isReaderWaiting) {
+      this.#isReaderWaiting = false;
+      this.#consumeCharge(charge);
       this.#reader?.onMessage(bytes, start, end);
       return;
     }
@@ -268,20 +268,20 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
    * rest. Called when no unread message is ahead of that message.
    */
   #releasePartial(): void {
-    const charge = this.#takePartialCharge();
+    const chargedBytes = this.#takePartialCharge();
     this.unfinished.count(this);
-    this.#consume(charge);
+    this.#consumeCharge(chargedBytes);
   }
 
   #dropPartial(): void {
-    this.#giveBack(this.#takePartialCharge());
+    this.#returnCredit(this.#takePartialCharge());
     this.message.clear();
     this.unfinished.remove(this);
   }
 
-  #consume(charge: number): void {
-    this.#giveBack(charge);
-    if (this.#isFinished) return this.#growth?.repay(this.queue.unreadCharge);
+  #consumeCharge(charge: number): void {
+    this.#returnCredit(charge);
+    if (this.#isFinished) return this.#windowGrowth?.repay(this.queue.unreadCharge);
     this.#ungrantedBytes += charge;
     if (!this.isHeldBack) return;
     if (this.list === undefined || this.unfinished.mayGrow(this)) this.releaseCredit();
@@ -290,7 +290,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     else if (this.#isRelayed) this.lane.sendCredit(this.callId, 0);
   }
 
-  #giveBack(charge: number): void {
+  #returnCredit(charge: number): void {
     if (this.#holdsConnectionCredit) this.#credit.giveBack(charge);
   }
 }
@@ -302,29 +302,29 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
  */
 export class InboundQueue {
   /** This field and the next three describe the message that {@link take} removed last. */
-  bytes: Buffer = EMPTY;
+  bytes: Buffer = EMPTY_BUFFER;
   start = 0;
   end = 0;
   charge = 0;
   /** The credit that all unread messages use. */
   unreadCharge = 0;
-  #length = 0;
-  #segments: Segment[] = [];
+  #messageCount = 0;
+  #segments: MessageSegment[] = [];
   #firstIndex = 0;
 
   get length(): number {
-    return this.#length;
+    return this.#messageCount;
   }
 
   /** Adds a message that uses `charge` bytes of credit. */
   push(bytes: Buffer, start: number, end: number, charge: number): void {
-    const last = this.#segments[this.#segments.length - 1];
-    if (last !== undefined && last.bytes === bytes) {
-      last.bounds.push(start, end, charge);
+    const lastSegment = this.#segments[this.#segments.length - 1];
+    if (lastSegment !== undefined && lastSegment.bytes === bytes) {
+      lastSegment.bounds.push(start, end, charge);
     } else {
       this.#segments.push({ bytes, bounds: [start, end, charge], readIndex: 0, hasOwnBuffer: false });
     }
-    this.#length++;
+    this.#messageCount++;
     this.unreadCharge += charge;
   }
 
@@ -333,24 +333,24 @@ export class InboundQueue {
    * until the next call. Returns false if the queue is empty.
    */
   take(): boolean {
-    if (this.#length === 0) return false;
-    const segment = this.#segments[this.#firstIndex] as Segment;
+    if (this.#messageCount === 0) return false;
+    const segment = this.#segments[this.#firstIndex] as MessageSegment;
     const { bounds, readIndex } = segment;
     this.bytes = segment.bytes;
     this.start = bounds[readIndex] as number;
     this.end = bounds[readIndex + 1] as number;
     this.charge = bounds[readIndex + 2] as number;
     segment.readIndex = readIndex + NUMBERS_PER_MESSAGE;
-    this.#length--;
+    this.#messageCount--;
     this.unreadCharge -= this.charge;
-    if (segment.readIndex === bounds.length) this.#dropFirst();
+    if (segment.readIndex === bounds.length) this.#dropFirstSegment();
     return true;
   }
 
   /** Drops all messages. */
   clear(): void {
     while (this.take());
-    this.bytes = EMPTY;
+    this.bytes = EMPTY_BUFFER;
   }
 
   /**
@@ -359,25 +359,26 @@ export class InboundQueue {
    * could hold far more memory than its credit allows.
    */
   compact(): void {
-    this.bytes = EMPTY;
+    this.bytes = EMPTY_BUFFER;
     const segments = this.#segments;
-    const first = segments[this.#firstIndex];
-    if (first?.hasOwnBuffer && isMostlyRead(first) && !isDetached(first))
-      segments[this.#firstIndex] = copyToOwnBuffer([first]);
+    const firstSegment = segments[this.#firstIndex];
+    if (firstSegment?.hasOwnBuffer && isMostlyRead(firstSegment) && !isDetached(firstSegment))
+      segments[this.#firstIndex] = copyToOwnBuffer([firstSegment]);
     let firstUncompacted = segments.length;
-    while (firstUncompacted > this.#firstIndex && !(segments[firstUncompacted - 1] as Segment).hasOwnBuffer)
+    while (firstUncompacted > this.#firstIndex && !(segments[firstUncompacted - 1] as MessageSegment).hasOwnBuffer)
       firstUncompacted--;
     for (const segment of segments.splice(firstUncompacted)) {
-      const last = segments.length > this.#firstIndex ? segments[segments.length - 1] : undefined;
+      const lastSegment = segments.length > this.#firstIndex ? segments[segments.length - 1] : undefined;
       // Small segments are merged. For messages that arrive one at a time, a separate buffer for
       // each would cost many times their size.
       if (isDetached(segment) || fillsItsBuffer(segment)) segments.push({ ...segment, hasOwnBuffer: true });
-      else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(copyToOwnBuffer([segment]));
-      else segments[segments.length - 1] = copyToOwnBuffer([last, segment]);
+      else if (lastSegment === undefined || !isSmallSegment(lastSegment) || isDetached(lastSegment))
+        segments.push(copyToOwnBuffer([segment]));
+      else segments[segments.length - 1] = copyToOwnBuffer([lastSegment, segment]);
     }
   }
 
-  #dropFirst(): void {
+  #dropFirstSegment(): void {
     this.#firstIndex++;
     if (this.#firstIndex === this.#segments.length) {
       this.#segments.length = 0;
@@ -391,7 +392,7 @@ export class InboundQueue {
   }
 }
 
-interface Segment {
+interface MessageSegment {
   readonly bytes: Buffer;
   /** Start, end and charge of each message. */
   readonly bounds: number[];
@@ -401,7 +402,7 @@ interface Segment {
   readonly hasOwnBuffer: boolean;
 }
 
-function isSmall({ bytes, bounds }: Segment): boolean {
+function isSmallSegment({ bytes, bounds }: MessageSegment): boolean {
   return bytes.length < MERGE_BELOW_BYTES && bounds.length < MERGE_BELOW_MESSAGES * NUMBERS_PER_MESSAGE;
 }
 
@@ -409,9 +410,9 @@ function isSmall({ bytes, bounds }: Segment): boolean {
  * Returns whether most of a segment's memory belongs to messages that have been read. The `bounds`
  * array is counted too, because even empty messages take memory there.
  */
-function isMostlyRead({ bytes, bounds, readIndex }: Segment): boolean {
-  const readBytes = (bounds[readIndex] as number) + readIndex * NUMBER_BYTES;
-  return readBytes > MIN_FREED_BYTES && readBytes * 2 > bytes.length + bounds.length * NUMBER_BYTES;
+function isMostlyRead({ bytes, bounds, readIndex }: MessageSegment): boolean {
+  const readBytes = (bounds[readIndex] as number) + readIndex * BYTES_PER_NUMBER;
+  return readBytes > MIN_FREED_BYTES && readBytes * 2 > bytes.length + bounds.length * BYTES_PER_NUMBER;
 }
 
 /**
@@ -419,12 +420,12 @@ function isMostlyRead({ bytes, bounds, readIndex }: Segment): boolean {
  * that copying it would free nothing. This is true of a large message that was reassembled from
  * several frames, which therefore keeps a buffer that the application can transfer.
  */
-function fillsItsBuffer({ bytes, bounds }: Segment): boolean {
-  const size = (bounds[1] as number) - (bounds[0] as number);
+function fillsItsBuffer({ bytes, bounds }: MessageSegment): boolean {
+  const messageBytes = (bounds[1] as number) - (bounds[0] as number);
   return (
     bounds.length === NUMBERS_PER_MESSAGE &&
-    size >= MERGE_BELOW_BYTES &&
-    bytes.buffer.byteLength <= size + MESSAGE_CHARGE_BYTES
+    messageBytes >= MERGE_BELOW_BYTES &&
+    bytes.buffer.byteLength <= messageBytes + MESSAGE_CHARGE_BYTES
   );
 }
 
@@ -433,37 +434,37 @@ function fillsItsBuffer({ bytes, bounds }: Segment): boolean {
  * together with an earlier message. Such a segment must not be copied, because the copy would throw
  * where nothing catches the error. Reading its messages later fails only their call.
  */
-function isDetached({ bytes, bounds }: Segment): boolean {
+function isDetached({ bytes, bounds }: MessageSegment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);
 }
 
 /** Copies the unread messages of some segments into a new buffer. */
-function copyToOwnBuffer(parts: readonly Segment[]): Segment {
-  let total = 0;
+function copyToOwnBuffer(parts: readonly MessageSegment[]): MessageSegment {
+  let totalBytes = 0;
   for (const { bounds, readIndex } of parts) {
     for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE)
-      total += (bounds[i + 1] as number) - (bounds[i] as number);
+      totalBytes += (bounds[i + 1] as number) - (bounds[i] as number);
   }
-  const copy = Buffer.allocUnsafeSlow(total);
-  const moved: number[] = [];
-  let position = 0;
+  const ownBuffer = Buffer.allocUnsafeSlow(totalBytes);
+  const movedBounds: number[] = [];
+  let writeOffset = 0;
   for (const { bytes, bounds, readIndex, hasOwnBuffer } of parts) {
     // In a buffer of their own, messages have no gaps between them.
-    if (hasOwnBuffer) bytes.copy(copy, position, bounds[readIndex], bounds[bounds.length - 2]);
+    if (hasOwnBuffer) bytes.copy(ownBuffer, writeOffset, bounds[readIndex], bounds[bounds.length - 2]);
     for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE) {
-      const start = position;
-      if (!hasOwnBuffer) bytes.copy(copy, position, bounds[i], bounds[i + 1]);
-      position += (bounds[i + 1] as number) - (bounds[i] as number);
-      moved.push(start, position, bounds[i + 2] as number);
+      const messageStart = writeOffset;
+      if (!hasOwnBuffer) bytes.copy(ownBuffer, writeOffset, bounds[i], bounds[i + 1]);
+      writeOffset += (bounds[i + 1] as number) - (bounds[i] as number);
+      movedBounds.push(messageStart, writeOffset, bounds[i + 2] as number);
     }
   }
-  return { bytes: copy, bounds: moved, readIndex: 0, hasOwnBuffer: true };
+  return { bytes: ownBuffer, bounds: movedBounds, readIndex: 0, hasOwnBuffer: true };
 }
 
-const EMPTY = Buffer.alloc(0);
-const CONSUMED_SEGMENT: Segment = { bytes: EMPTY, bounds: [], readIndex: 0, hasOwnBuffer: true };
+const EMPTY_BUFFER = Buffer.alloc(0);
+const CONSUMED_SEGMENT: MessageSegment = { bytes: EMPTY_BUFFER, bounds: [], readIndex: 0, hasOwnBuffer: true };
 const NUMBERS_PER_MESSAGE = 3;
-const NUMBER_BYTES = 8;
+const BYTES_PER_NUMBER = 8;
 const MAX_CONSUMED_SEGMENTS = 64;
 
 /** A segment is copied only if that frees more than this many bytes. */

@@ -31,7 +31,7 @@ export class ItemBatch {
       this.#batchStartedAt = now;
       this.#clock.afterInput(this.#onIterationEnd);
     } else if (now - this.#batchStartedAt >= MAX_BATCH_MS) {
-      this.#send(now);
+      this.#sendBatch(now);
       this.#batchStartedAt = now;
     }
     if (now < this.#unbatchedUntil) this.#flush();
@@ -44,13 +44,13 @@ export class ItemBatch {
   }
 
   readonly #onIterationEnd = (): void => {
-    this.#send(this.#clock.now());
+    this.#sendBatch(this.#clock.now());
     this.#batchStartedAt = undefined;
   };
 
-  #send(now: number): void {
+  #sendBatch(now: number): void {
     const heldMs = now - (this.#batchStartedAt ?? now);
-    if (heldMs >= BLOCKED_MS) this.#unbatchedUntil = now + UNBATCHED_TIME_FACTOR * heldMs;
+    if (heldMs >= BLOCKED_LOOP_MS) this.#unbatchedUntil = now + UNBATCHED_TIME_FACTOR * heldMs;
     this.#flush();
   }
 }
@@ -61,7 +61,7 @@ const MAX_BATCH_MS = 1;
  * An item that was delayed this long shows that the event loop was blocked. Ordinary garbage
  * collections take less time.
  */
-const BLOCKED_MS = 10;
+const BLOCKED_LOOP_MS = 10;
 
 /**
  * After a blocked event loop has delayed an item, batching stays off for this multiple of the

@@ -88,9 +88,9 @@ export class FrameLane implements LaneHandler {
   /**
    * Whether the lane is registered with the connection, which calls `endTick` at its next flush.
    */
-  #isDirty = false;
+  #needsFlush = false;
   #isStopped = false;
-  readonly #lane: Lane;
+  readonly #transportLane: Lane;
   readonly #owner: LaneOwner;
   readonly #decoder: FrameDecoder;
   #unaryInFlight = 0;
@@ -100,7 +100,7 @@ export class FrameLane implements LaneHandler {
 
   constructor(lane: Lane, index: number, owner: LaneOwner) {
     this.index = index;
-    this.#lane = lane;
+    this.#transportLane = lane;
     this.#owner = owner;
     this.heardAt = owner.clock.now();
     this.#decoder = new FrameDecoder((frame) => owner.onFrame(this, frame));
@@ -135,8 +135,8 @@ export class FrameLane implements LaneHandler {
   }
 
   #markDirty(): void {
-    if (this.#isDirty) return;
-    this.#isDirty = true;
+    if (this.#needsFlush) return;
+    this.#needsFlush = true;
     this.#owner.onDirty(this);
   }
 
@@ -162,9 +162,9 @@ export class FrameLane implements LaneHandler {
   /** Sends CREDIT for a call, or with id 0 for the connection. */
   sendCredit(callId: number, bytes: number): void {
     if (this.#isStopped) return;
-    const start = this.out.begin(FrameType.CREDIT, 0, callId);
+    const frameStart = this.out.begin(FrameType.CREDIT, 0, callId);
     this.out.writer.writeVarint(bytes);
-    this.out.finish(start);
+    this.out.finish(frameStart);
     this.flushSoon();
   }
 
@@ -174,19 +174,19 @@ export class FrameLane implements LaneHandler {
    */
   sendPull(callId: number, index: number, extraCreditBytes: number): void {
     if (this.#isStopped) return;
-    const start = this.out.begin(FrameType.PULL, 0, callId);
+    const frameStart = this.out.begin(FrameType.PULL, 0, callId);
     this.out.writer.writeVarint(index);
     this.out.writer.writeVarint(extraCreditBytes);
-    this.out.finish(start);
+    this.out.finish(frameStart);
     this.flushSoon();
   }
 
   /** Sends PING or PONG. */
   sendPing(type: number, pingNumber: bigint): void {
     if (this.#isStopped) return;
-    const start = this.out.begin(type, 0, 0);
+    const frameStart = this.out.begin(type, 0, 0);
     this.out.writer.writeUint64(pingNumber);
-    this.out.finish(start);
+    this.out.finish(frameStart);
     this.flushSoon();
   }
 
@@ -196,10 +196,10 @@ export class FrameLane implements LaneHandler {
    */
   sendFragments(fragments: { write(target: Buffer, start: number, end: number): void }, length: number): void {
     if (length >= MIN_DIRECT_WRITE_BYTES) {
-      const pooled = new LentBuffer(length);
-      fragments.write(pooled.bytes, 0, length);
+      const pooledBuffer = new LentBuffer(length);
+      fragments.write(pooledBuffer.bytes, 0, length);
       this.#flush();
-      this.#write(pooled.bytes, pooled);
+      this.#write(pooledBuffer.bytes, pooledBuffer);
       return;
     }
     const { writer } = this.out;
@@ -234,7 +234,7 @@ export class FrameLane implements LaneHandler {
 
   /** Flushes the pending output at the end of a tick, and resets the counters for the next tick. */
   endTick(): void {
-    this.#isDirty = false;
+    this.#needsFlush = false;
     this.#unaryBegunInTick = 0;
     this.#halfInFlight = (this.#unaryInFlight + 1) >> 1;
     this.#earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
@@ -262,14 +262,14 @@ export class FrameLane implements LaneHandler {
   /** Stops decoding input, and also stops reading if the transport supports pausing. */
   pause(): void {
     this.#decoder.pause();
-    this.#lane.pause?.();
+    this.#transportLane.pause?.();
   }
 
   /** Decodes the buffered input, until it is used up or the lane is paused again. */
   resume(): void {
     this.#endInput(this.#owner.scope.runInAsyncScope(this.#decoder.resume, this.#decoder));
     // The transport resumes only after the waiting input is handled, or input would pile up here.
-    if (!this.isPaused) this.#lane.resume?.();
+    if (!this.isPaused) this.#transportLane.resume?.();
   }
 
   onData(bytes: Uint8Array, isBorrowed = false): void {
@@ -327,7 +327,7 @@ export class FrameLane implements LaneHandler {
     this.#owner.traffic.sentBytes += frames.length;
     this.receivedSinceWriteBytes = 0;
     if (this.#blockingBytes === 0) {
-      this.isBlocked = !this.#lane.write(frames, lender);
+      this.isBlocked = !this.#transportLane.write(frames, lender);
       if (this.isBlocked) this.#recordBufferFull(frames.length);
       return;
     }
@@ -335,7 +335,7 @@ export class FrameLane implements LaneHandler {
     this.#countBacklog(frames.length);
     if (this.#owner.isServer && this.#backlog.length === 0 && this.backlogBytes <= WRITE_THROUGH_BYTES) {
       this.#writtenThroughBytes += frames.length;
-      this.#lane.write(frames, lender);
+      this.#transportLane.write(frames, lender);
     } else this.#backlog.push({ frames, lender });
     this.#owner.onBacklog();
   }
@@ -345,11 +345,11 @@ export class FrameLane implements LaneHandler {
    * `isBlocked`, because streams may have been allowed to write and may not have done so yet.
    */
   #sendBacklog(): void {
-    for (let next = this.#backlog.shift(); next; next = this.#backlog.shift()) {
-      const { frames, lender } = next;
+    for (let backlogEntry = this.#backlog.shift(); backlogEntry; backlogEntry = this.#backlog.shift()) {
+      const { frames, lender } = backlogEntry;
       this.#countBacklog(-frames.length);
       this.#backlogSentBytes += frames.length;
-      if (!this.#lane.write(frames, lender)) return this.#recordBufferFull(frames.length);
+      if (!this.#transportLane.write(frames, lender)) return this.#recordBufferFull(frames.length);
     }
   }
 
@@ -423,12 +423,12 @@ export interface LaneOwner {
 
 /** Returns the first of the lanes with the lowest load, ignoring the bulk lane. */
 export function leastLoaded(lanes: readonly FrameLane[], bulkLane: FrameLane | undefined): FrameLane {
-  let best = lanes[0] as FrameLane;
-  for (let i = 1; i < lanes.length && best.load > 0; i++) {
+  let leastLoadedLane = lanes[0] as FrameLane;
+  for (let i = 1; i < lanes.length && leastLoadedLane.load > 0; i++) {
     const lane = lanes[i] as FrameLane;
-    if (lane.load < best.load && lane !== bulkLane) best = lane;
+    if (lane.load < leastLoadedLane.load && lane !== bulkLane) leastLoadedLane = lane;
   }
-  return best;
+  return leastLoadedLane;
 }
 
 function toBuffer(bytes: Uint8Array): Buffer {

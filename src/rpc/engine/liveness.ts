@@ -19,11 +19,11 @@ export interface WatchedConnection {
  * Dead peer detection for one connection, designed not to mistake a busy peer for a dead one.
  *
  * Each lane is watched separately. Any input on a lane is a sign of life, and so is the draining of
- * a full send buffer. A silent lane gets a PING. If {@link CHECKS} consecutive checks after that
- * find no sign of life, the connection is closed. A lane whose input is paused locally cannot show
- * a response, so it counts as alive. The timeout counts checks rather than elapsed time, and each
- * check runs in its own event-loop iteration. So a period in which the local process was blocked or
- * suspended counts as one check at most.
+ * a full send buffer. A silent lane gets a PING. If {@link CHECKS_PER_TIMEOUT} consecutive checks
+ * after that find no sign of life, the connection is closed. A lane whose input is paused locally
+ * cannot show a response, so it counts as alive. The timeout counts checks rather than elapsed
+ * time, and each check runs in its own event-loop iteration. So a period in which the local process
+ * was blocked or suspended counts as one check at most.
  *
  * On a slow link, a PING can be stuck behind data in the transport's buffers for longer than the
  * timeout. To cover that case, a side that keeps receiving on a lane, and has nothing to send
@@ -56,12 +56,12 @@ export class Liveness implements DeadlineEntry {
   #pingedAt: number;
   /** When a check last ran far too late, which shows that the local process had been blocked. */
   #resumedAt = 0;
-  #onAlive: (() => void) | undefined;
+  #aliveCallback: (() => void) | undefined;
   /**
    * The difference between wall clock and monotonic clock. It jumps when the machine was suspended,
    * because the monotonic clock of Linux stands still then.
    */
-  #wallOffset: number;
+  #wallClockOffsetMs: number;
 
   constructor(connection: WatchedConnection, deadlines: DeadlineTimer, isServer: boolean) {
     this.#connection = connection;
@@ -70,7 +70,7 @@ export class Liveness implements DeadlineEntry {
     this.#clock = connection.clock;
     this.lastInputAt = this.#clock.now();
     this.#pingedAt = this.lastInputAt;
-    this.#wallOffset = this.#clock.wallNow() - this.lastInputAt;
+    this.#wallClockOffsetMs = this.#clock.wallNow() - this.lastInputAt;
   }
 
   /** Starts the timeout for the peer's HELLO. */
@@ -83,7 +83,7 @@ export class Liveness implements DeadlineEntry {
     this.#deadlines.remove(this);
     this.#state = 'open';
     if (!this.#isServer) this.#recordRoundTrip();
-    this.#check(this.lastInputAt);
+    this.#checkLiveness(this.lastInputAt);
   }
 
   /**
@@ -122,7 +122,7 @@ export class Liveness implements DeadlineEntry {
     if (lane.receivedSinceWriteBytes === 0) lane.firstInputSinceWriteAt = this.lastInputAt;
     lane.receivedSinceWriteBytes += bytes;
     if (lane.receivedSinceWriteBytes >= UNSOLICITED_PONG_BYTES) this.#sendUnsolicitedPong(lane);
-    if (this.#onAlive !== undefined) this.#notifyAlive();
+    if (this.#aliveCallback !== undefined) this.#notifyAlive();
   }
 
   /**
@@ -141,7 +141,7 @@ export class Liveness implements DeadlineEntry {
   get isStale(): boolean {
     // This uses the wall clock, which keeps running while the machine sleeps. If the system time is
     // changed, the only consequence is one unnecessary ping.
-    return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
+    return Math.abs(this.#clock.wallNow() - this.#wallClockOffsetMs - this.lastInputAt) >= STALE_SILENCE_MS;
   }
 
   /**
@@ -150,8 +150,8 @@ export class Liveness implements DeadlineEntry {
    */
   get wasAway(): boolean {
     const now = this.#clock.now();
-    const hasSlept = Math.abs(this.#clock.wallNow() - this.#wallOffset - now) >= STALE_MS;
-    return hasSlept || this.#resumedAt > this.lastInputAt || now - this.deadlineAt >= STALE_MS;
+    const hasSlept = Math.abs(this.#clock.wallNow() - this.#wallClockOffsetMs - now) >= STALE_SILENCE_MS;
+    return hasSlept || this.#resumedAt > this.lastInputAt || now - this.deadlineAt >= STALE_SILENCE_MS;
   }
 
   /**
@@ -159,7 +159,7 @@ export class Liveness implements DeadlineEntry {
    * ends first.
    */
   ask(onAlive?: () => void): void {
-    this.#onAlive = onAlive;
+    this.#aliveCallback = onAlive;
     const lane = this.#connection.lanes[0] as FrameLane;
     this.#ping(lane);
     this.#isIdle = false;
@@ -168,13 +168,13 @@ export class Liveness implements DeadlineEntry {
 
   stop(): void {
     this.#state = 'stopped';
-    this.#onAlive = undefined;
+    this.#aliveCallback = undefined;
     this.#deadlines.remove(this);
   }
 
   onDeadline(now: number): void {
-    if (now - this.deadlineAt >= STALE_MS) this.#resumedAt = now;
-    if (this.#state === 'open') return this.#check(now);
+    if (now - this.deadlineAt >= STALE_SILENCE_MS) this.#resumedAt = now;
+    if (this.#state === 'open') return this.#checkLiveness(now);
     const { helloTimeoutMs } = this.#connection.settings;
     this.#connection.close(CloseCode.NO_HELLO, `no HELLO within ${Math.round(helloTimeoutMs)} ms`);
   }
@@ -183,10 +183,10 @@ export class Liveness implements DeadlineEntry {
    * Pings the lanes that have been silent for too long, and counts a missed check for each lane
    * whose PING is still outstanding.
    */
-  #check(now: number): void {
+  #checkLiveness(now: number): void {
     const { lanes, isBusy } = this.#connection;
     this.#isIdle = !isBusy;
-    let nextAt = Number.POSITIVE_INFINITY;
+    let nextCheckAt = Number.POSITIVE_INFINITY;
     for (const lane of lanes) {
       if (lane.isPaused) {
         lane.heardAt = now;
@@ -201,10 +201,10 @@ export class Liveness implements DeadlineEntry {
         // each retransmission, but sends new data at once.
         if (!lane.isBlocked) this.#ping(lane);
       }
-      if (lane.missedChecks > CHECKS) return this.#closeIfStillSilent();
-      nextAt = Math.min(nextAt, lane.missedChecks > 0 ? lane.checkAt : pingAt);
+      if (lane.missedChecks > CHECKS_PER_TIMEOUT) return this.#closeIfStillSilent();
+      nextCheckAt = Math.min(nextCheckAt, lane.missedChecks > 0 ? lane.checkAt : pingAt);
     }
-    if (nextAt < Number.POSITIVE_INFINITY) this.#scheduleCheck(nextAt);
+    if (nextCheckAt < Number.POSITIVE_INFINITY) this.#scheduleCheck(nextCheckAt);
   }
 
   /**
@@ -214,7 +214,8 @@ export class Liveness implements DeadlineEntry {
   #closeIfStillSilent(): void {
     this.#clock.afterInput(() => {
       if (this.#state === 'stopped') return;
-      if (this.#connection.lanes.every((lane) => lane.missedChecks <= CHECKS)) return this.#check(this.#clock.now());
+      if (this.#connection.lanes.every((lane) => lane.missedChecks <= CHECKS_PER_TIMEOUT))
+        return this.#checkLiveness(this.#clock.now());
       const { livenessTimeoutMs } = this.#connection.settings;
       this.#connection.close(
         CloseCode.SILENT,
@@ -246,9 +247,9 @@ export class Liveness implements DeadlineEntry {
   }
 
   #notifyAlive(): void {
-    const onAlive = this.#onAlive;
-    this.#onAlive = undefined;
-    this.#wallOffset = this.#clock.wallNow() - this.lastInputAt;
+    const onAlive = this.#aliveCallback;
+    this.#aliveCallback = undefined;
+    this.#wallClockOffsetMs = this.#clock.wallNow() - this.lastInputAt;
     onAlive?.();
   }
 
@@ -261,7 +262,7 @@ export class Liveness implements DeadlineEntry {
   }
 
   get #checkEveryMs(): number {
-    return this.#connection.settings.livenessTimeoutMs / CHECKS;
+    return this.#connection.settings.livenessTimeoutMs / CHECKS_PER_TIMEOUT;
   }
 
   #scheduleCheck(at: number): void {
@@ -274,7 +275,7 @@ export class Liveness implements DeadlineEntry {
  * The connection is closed when a pinged lane shows no sign of life in this many checks. Each check
  * sends another PING.
  */
-const CHECKS = 10;
+const CHECKS_PER_TIMEOUT = 10;
 
 /**
  * An unsolicited PONG is sent only after both this many bytes and this much time, so that a stream
@@ -284,4 +285,4 @@ const UNSOLICITED_PONG_BYTES = 4_096;
 const UNSOLICITED_PONG_MS = 1_000;
 
 /** A silence shorter than this is an ordinary pause between calls, and needs no ping. */
-const STALE_MS = 3_000;
+const STALE_SILENCE_MS = 3_000;

@@ -40,7 +40,7 @@ export class MemoryBudget {
   readonly continuing: Set<object> = new Set();
   readonly beginning: Set<object> = new Set();
   readonly #clock: Pick<Clock, 'afterInput'> | undefined;
-  #waiting = new Set<MemoryAccount>();
+  #waitingAccounts = new Set<MemoryAccount>();
   #isWakeDue = false;
 
   /** `clock` is needed only if there is a limit. */
@@ -112,7 +112,7 @@ export class MemoryBudget {
   /** Counts `bytes` more of memory. Pass a negative number when memory is freed. */
   add(bytes: number): void {
     this.bytes += bytes;
-    if (bytes < 0 && this.#waiting.size > 0) this.#wakeSoon();
+    if (bytes < 0 && this.#waitingAccounts.size > 0) this.#wakeSoon();
   }
 
   /** Like {@link add}, but also counts the bytes as waiting input. */
@@ -127,26 +127,26 @@ export class MemoryBudget {
    * which avoids a busy loop.
    */
   wait(account: MemoryAccount): void {
-    if (this.#waiting.has(account)) return;
-    this.#waiting.add(account);
+    if (this.#waitingAccounts.has(account)) return;
+    this.#waitingAccounts.add(account);
     if (!account.isWaking) this.#wakeSoon();
   }
 
   #wakeSoon(): void {
     if (this.#isWakeDue) return;
     this.#isWakeDue = true;
-    this.#clock?.afterInput(this.#wake);
+    this.#clock?.afterInput(this.#wakeAccounts);
   }
 
   /**
    * Wakes the waiting accounts. The order is rotated, so that a different connection goes first
    * each time.
    */
-  readonly #wake = (): void => {
-    const waiting = [...this.#waiting];
-    this.#waiting = new Set();
+  readonly #wakeAccounts = (): void => {
+    const waitingAccounts = [...this.#waitingAccounts];
+    this.#waitingAccounts = new Set();
     this.#isWakeDue = false;
-    for (const account of [...waiting.slice(1), ...waiting.slice(0, 1)]) account.wake();
+    for (const account of [...waitingAccounts.slice(1), ...waitingAccounts.slice(0, 1)]) account.wake();
   };
 }
 

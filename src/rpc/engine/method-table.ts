@@ -13,9 +13,9 @@ export interface MethodSlot extends Served {
 
 /** The methods of one server, by name. */
 export class MethodTable {
-  readonly #slots = new Map<string, MethodSlot>();
+  readonly #slotsByName = new Map<string, MethodSlot>();
   /** The methods that can be called by name, but that HELLO does not announce. */
-  readonly #hidden = new Map<string, MethodSlot>();
+  readonly #unannouncedSlots = new Map<string, MethodSlot>();
 
   /**
    * Adds a method, or replaces its handler. `upTo` is the concurrency limit of the method's
@@ -28,22 +28,22 @@ export class MethodTable {
       isAlwaysTaken: upTo === 'always',
       limit: upTo === 'always' ? undefined : upTo,
     };
-    const known = this.#slots.get(method.name);
-    if (known) Object.assign(known, slot);
-    else this.#slots.set(method.name, slot);
+    const existingSlot = this.#slotsByName.get(method.name);
+    if (existingSlot) Object.assign(existingSlot, slot);
+    else this.#slotsByName.set(method.name, slot);
   }
 
   /** Adds a method that every server has, so that HELLO need not announce it. */
   hide(method: AnyMethod, open: MethodSlot['open']): void {
-    this.#hidden.set(method.name, { method, open, isAlwaysTaken: true, limit: undefined });
+    this.#unannouncedSlots.set(method.name, { method, open, isAlwaysTaken: true, limit: undefined });
   }
 
   find(name: string): MethodSlot | undefined {
-    return this.#slots.get(name) ?? this.#hidden.get(name);
+    return this.#slotsByName.get(name) ?? this.#unannouncedSlots.get(name);
   }
 
   /** The methods that HELLO announces, in the order of registration. */
   slots(): readonly MethodSlot[] {
-    return [...this.#slots.values()];
+    return [...this.#slotsByName.values()];
   }
 }

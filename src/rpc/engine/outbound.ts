@@ -36,12 +36,12 @@ export class OutboundMessages implements Sender {
   readonly #scheduler: SendScheduler;
   readonly #callId: number;
   readonly #onWritable: (() => void) | undefined;
-  #credit: number;
-  readonly #waiting = new Queue<Fragments>();
+  #creditBytes: number;
+  readonly #waitingMessages = new Queue<Fragments>();
   #waitingBytes = 0;
   stepBytes = 0;
   /** See {@link countUnreadCheck}. */
-  #unreadChecks = 0;
+  #unreadCheckCount = 0;
   /**
    * Whether the last grant of credit was 0. That means that the peer's reader is waiting for the
    * message, but the peer has no memory for it yet.
@@ -62,16 +62,16 @@ export class OutboundMessages implements Sender {
    * Whether MOVE has been sent and the peer's MOVED has not arrived yet. Nothing is sent meanwhile,
    * because frames on the bulk lane could overtake earlier frames on the call's own lane.
    */
-  #isMoving = false;
+  #isMovingToBulkLane = false;
   /** The semaphore whose slot this sender holds. */
-  #slots: SendSlots | undefined;
+  #sendSlots: SendSlots | undefined;
 
   constructor(scheduler: SendScheduler, lane: FrameLane, callId: number, onWritable?: () => void) {
     this.#scheduler = scheduler;
     this.lane = lane;
     this.#callId = callId;
     this.#onWritable = onWritable;
-    this.#credit = scheduler.callCreditBytes;
+    this.#creditBytes = scheduler.callCreditBytes;
   }
 
   /** Whether the call is over. */
@@ -80,7 +80,7 @@ export class OutboundMessages implements Sender {
   }
 
   get hasWaiting(): boolean {
-    return this.#waiting.length > 0;
+    return this.#waitingMessages.length > 0;
   }
 
   /**
@@ -88,11 +88,11 @@ export class OutboundMessages implements Sender {
    * returns how many consecutive checks have found that. The stall timer calls this periodically.
    */
   countUnreadCheck(): number {
-    const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
+    const isOutOfCredit = this.#creditBytes < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
     const isUnread =
       this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isReaderWaiting && !this.#isPulled;
-    this.#unreadChecks = isUnread || this.#isMoving ? this.#unreadChecks + 1 : 0;
-    return this.#unreadChecks;
+    this.#unreadCheckCount = isUnread || this.#isMovingToBulkLane ? this.#unreadCheckCount + 1 : 0;
+    return this.#unreadCheckCount;
   }
 
   /**
@@ -104,27 +104,32 @@ export class OutboundMessages implements Sender {
    */
   send<T>(codec: Codec<T>, value: T, isBatched = false): boolean {
     const { out } = this.lane;
-    const start = out.begin(FrameType.MESSAGE, 0, this.#callId);
-    const size = encodeInto(this.lane, start, codec, value, this.#scheduler);
-    const flags = this.#flagsFor(size);
-    if (size <= MAX_FRAME_PAYLOAD_BYTES && !this.hasWaiting && !this.lane.isBlocked && this.#takeCredit(size, flags)) {
-      if (flags !== 0) out.addFlags(start, flags);
-      out.finish(start);
+    const frameStart = out.begin(FrameType.MESSAGE, 0, this.#callId);
+    const bodyBytes = encodeInto(this.lane, frameStart, codec, value, this.#scheduler);
+    const frameFlags = this.#flagsFor(bodyBytes);
+    if (
+      bodyBytes <= MAX_FRAME_PAYLOAD_BYTES &&
+      !this.hasWaiting &&
+      !this.lane.isBlocked &&
+      this.#takeCredit(bodyBytes, frameFlags)
+    ) {
+      if (frameFlags !== 0) out.addFlags(frameStart, frameFlags);
+      out.finish(frameStart);
       this.#countSent();
       if (isBatched) this.lane.keepForFlush();
       else this.lane.flushSoon();
       return true;
     }
-    const message = out.writer.buffer.subarray(start + FRAME_HEADER_BYTES, out.writer.position);
-    this.lane.dropFrame(start);
+    const message = out.writer.buffer.subarray(frameStart + FRAME_HEADER_BYTES, out.writer.position);
+    this.lane.dropFrame(frameStart);
     this.#sendLater(out.keep(message));
-    if (size > MAX_FRAME_PAYLOAD_BYTES) this.#moveToBulkLane();
+    if (bodyBytes > MAX_FRAME_PAYLOAD_BYTES) this.#moveToBulkLane();
     return false;
   }
 
   #moveToBulkLane(): void {
-    if (this.lane === this.lane.bulkLane || this.#isMoving) return;
-    this.#isMoving = true;
+    if (this.lane === this.lane.bulkLane || this.#isMovingToBulkLane) return;
+    this.#isMovingToBulkLane = true;
     this.lane.sendEmpty(FrameType.MOVE, this.#callId);
   }
 
@@ -133,8 +138,8 @@ export class OutboundMessages implements Sender {
    * own lane. Sending continues on the bulk lane.
    */
   onMoved(): void {
-    if (!this.#isMoving) return;
-    this.#isMoving = false;
+    if (!this.#isMovingToBulkLane) return;
+    this.#isMovingToBulkLane = false;
     // If this sender was waiting for its old lane to drain, it must be scheduled again for the new
     // lane.
     if (this.list === this.lane.awaitingDrain) {
@@ -158,7 +163,7 @@ export class OutboundMessages implements Sender {
     const splitAt = isQueued
       ? out.writer.position - this.#scheduler.encodedBytes
       : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
-    const rest = out.writer.buffer.subarray(splitAt, out.writer.position);
+    const unsentPart = out.writer.buffer.subarray(splitAt, out.writer.position);
     out.writer.position = splitAt;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
@@ -166,9 +171,9 @@ export class OutboundMessages implements Sender {
       this.lane.out.writer.writeRaw(out.writer.buffer.subarray(start, splitAt));
       from.dropFrame(start);
     }
-    if (rest.length > STEP_BYTES) this.#acquireSlot(this.lane.largeSlots);
+    if (unsentPart.length > SEND_STEP_BYTES) this.#acquireSlot(this.lane.largeSlots);
     else if (isQueued) this.#acquireSlot(this.lane.smallSlots);
-    this.#sendLater(out.keep(rest));
+    this.#sendLater(out.keep(unsentPart));
     out.shrink();
     this.lane.flushSoon();
   }
@@ -183,10 +188,10 @@ export class OutboundMessages implements Sender {
    * Adds credit that the peer has granted for this call. Returns false if the total would overflow.
    */
   addCredit(bytes: number): boolean {
-    if (bytes > Number.MAX_SAFE_INTEGER - this.#credit) return false;
-    this.#credit += bytes;
+    if (bytes > Number.MAX_SAFE_INTEGER - this.#creditBytes) return false;
+    this.#creditBytes += bytes;
     this.#isReaderWaiting = bytes === 0;
-    this.#unreadChecks = 0;
+    this.#unreadCheckCount = 0;
     if (this.hasWaiting) this.#scheduler.add(this);
     return true;
   }
@@ -198,31 +203,31 @@ export class OutboundMessages implements Sender {
   onPull(index: number, extraCreditBytes: number): void {
     if (index !== this.#sentCount) return;
     this.#isPulled = true;
-    this.#unreadChecks = 0;
+    this.#unreadCheckCount = 0;
     this.#extraCreditBytes = extraCreditBytes;
     this.#scheduler.stopAwaitingCredit(this);
   }
 
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done' {
-    const head = this.#waiting.peek();
+    const headMessage = this.#waitingMessages.peek();
     this.stepBytes = 0;
-    if (this.#isStopped || head === undefined) return 'done';
-    if (this.#isMoving) return 'callCredit';
+    if (this.#isStopped || headMessage === undefined) return 'done';
+    if (this.#isMovingToBulkLane) return 'callCredit';
     if (this.lane.isBlocked) return 'lane';
-    const size = head.payloadBytes();
-    if (this.#credit < size + MESSAGE_CHARGE_BYTES) return 'callCredit';
-    head.flags = this.#flagsFor(head.restBytes);
-    if (!this.#takeCredit(size, head.flags)) return 'connectionCredit';
-    this.#sendFragments(head, size);
+    const fragmentBytes = headMessage.payloadBytes();
+    if (this.#creditBytes < fragmentBytes + MESSAGE_CHARGE_BYTES) return 'callCredit';
+    headMessage.flags = this.#flagsFor(headMessage.restBytes);
+    if (!this.#takeCredit(fragmentBytes, headMessage.flags)) return 'connectionCredit';
+    this.#sendFragments(headMessage, fragmentBytes);
     if (this.hasWaiting) return 'again';
-    this.#drained();
+    this.#notifyDrained();
     return 'done';
   }
 
   /** Drops the queued messages, because the call has ended. */
   stop(): void {
     this.#isStopped = true;
-    this.#waiting.clear();
+    this.#waitingMessages.clear();
     this.#countWaiting(-this.#waitingBytes);
     this.#onDrained = undefined;
     this.list?.remove(this);
@@ -231,23 +236,23 @@ export class OutboundMessages implements Sender {
 
   #acquireSlot(slots: SendSlots): void {
     this.isScheduled = !slots.acquire(this);
-    if (!this.isScheduled) this.#slots = slots;
+    if (!this.isScheduled) this.#sendSlots = slots;
   }
 
   #releaseSlot(): void {
-    const slots = this.#slots;
-    if (slots === undefined) return;
-    this.#slots = undefined;
-    const next = slots.release() as OutboundMessages | undefined;
-    if (next === undefined) return;
-    next.#acquireSlot(slots);
-    this.#scheduler.add(next);
+    const sendSlots = this.#sendSlots;
+    if (sendSlots === undefined) return;
+    this.#sendSlots = undefined;
+    const nextSender = sendSlots.release() as OutboundMessages | undefined;
+    if (nextSender === undefined) return;
+    nextSender.#acquireSlot(sendSlots);
+    this.#scheduler.add(nextSender);
   }
 
   /** Queues an encoded message. The memory behind `bytes` belongs to the queue from now on. */
   #sendLater(bytes: Buffer): void {
     const fragments = new Fragments(bytes, this.#callId);
-    this.#waiting.push(fragments);
+    this.#waitingMessages.push(fragments);
     this.#countWaiting(fragments.heldBytes);
     this.#scheduler.add(this);
   }
@@ -265,29 +270,29 @@ export class OutboundMessages implements Sender {
 
   /**
    * Sends the next fragment of `head`, whose credit has already been taken, and as many further
-   * fragments as credit allows, up to about {@link STEP_BYTES}.
+   * fragments as credit allows, up to about {@link SEND_STEP_BYTES}.
    */
   #sendFragments(head: Fragments, firstBytes: number): void {
-    let length = FRAME_HEADER_BYTES + firstBytes;
-    for (let index = 1; length < STEP_BYTES; index++) {
-      const size = head.payloadBytes(index);
-      if (size === 0 || !this.#takeCredit(size, head.flags)) break;
-      length += FRAME_HEADER_BYTES + size;
+    let totalBytes = FRAME_HEADER_BYTES + firstBytes;
+    for (let index = 1; totalBytes < SEND_STEP_BYTES; index++) {
+      const fragmentBytes = head.payloadBytes(index);
+      if (fragmentBytes === 0 || !this.#takeCredit(fragmentBytes, head.flags)) break;
+      totalBytes += FRAME_HEADER_BYTES + fragmentBytes;
     }
-    this.lane.sendFragments(head, length);
-    this.stepBytes = length;
-    this.#unreadChecks = 0;
+    this.lane.sendFragments(head, totalBytes);
+    this.stepBytes = totalBytes;
+    this.#unreadCheckCount = 0;
     if (!head.isEmpty) return;
     this.#countSent();
     this.#countWaiting(-head.heldBytes);
-    this.#waiting.shift();
+    this.#waitingMessages.shift();
   }
 
-  #drained(): void {
+  #notifyDrained(): void {
     this.#releaseSlot();
-    const task = this.#onDrained;
+    const drainedCallback = this.#onDrained;
     this.#onDrained = undefined;
-    if (task) task();
+    if (drainedCallback) drainedCallback();
     else this.#onWritable?.();
   }
 
@@ -302,15 +307,15 @@ export class OutboundMessages implements Sender {
    */
   #flagsFor(restBytes: number): number {
     if (this.#isPulled) return FrameFlag.PULLED;
-    const frames = Math.max(1, Math.ceil(restBytes / MAX_FRAME_PAYLOAD_BYTES));
-    return restBytes + frames * MESSAGE_CHARGE_BYTES <= this.#extraCreditBytes ? FrameFlag.PULLED : 0;
+    const frameCount = Math.max(1, Math.ceil(restBytes / MAX_FRAME_PAYLOAD_BYTES));
+    return restBytes + frameCount * MESSAGE_CHARGE_BYTES <= this.#extraCreditBytes ? FrameFlag.PULLED : 0;
   }
 
   #takeCredit(size: number, flags: number): boolean {
-    const charge = size + MESSAGE_CHARGE_BYTES;
-    if (this.#credit < charge || (flags === 0 && !this.#scheduler.takeCredit(charge))) return false;
-    if (flags !== 0 && !this.#isPulled) this.#extraCreditBytes -= charge;
-    this.#credit -= charge;
+    const chargedBytes = size + MESSAGE_CHARGE_BYTES;
+    if (this.#creditBytes < chargedBytes || (flags === 0 && !this.#scheduler.takeCredit(chargedBytes))) return false;
+    if (flags !== 0 && !this.#isPulled) this.#extraCreditBytes -= chargedBytes;
+    this.#creditBytes -= chargedBytes;
     return true;
   }
 }
@@ -356,7 +361,7 @@ export function encodeInto<T>(
  * How many bytes a call may send before the next call gets its turn. With half this value, 1 MB
  * messages over QUIC are 5 to 8 % slower, and doubling it gains nothing.
  */
-const STEP_BYTES = 131_072;
+const SEND_STEP_BYTES = 131_072;
 
 /**
  * Once this many large requests or responses are queued, further ones send no message bytes in
@@ -379,7 +384,7 @@ export class Fragments {
   flags = 0;
   readonly #payload: Buffer;
   readonly #callId: number;
-  #offset = 0;
+  #payloadOffset = 0;
 
   /** Takes ownership of the whole `ArrayBuffer` behind `payload`. */
   constructor(payload: Buffer, callId: number) {
@@ -389,7 +394,7 @@ export class Fragments {
   }
 
   get restBytes(): number {
-    return this.#payload.length - this.#offset;
+    return this.#payload.length - this.#payloadOffset;
   }
 
   /**
@@ -406,16 +411,18 @@ export class Fragments {
    */
   write(target: Buffer, start: number, end: number): void {
     const payload = this.#payload;
-    for (let at = start; at < end; ) {
-      const from = this.#offset;
-      const size = this.payloadBytes();
-      this.#offset += size;
-      this.isEmpty = this.#offset === payload.length;
-      target.writeUInt16LE(size, at);
-      target[at + 2] = FrameType.MESSAGE;
-      target[at + 3] = this.isEmpty ? this.flags : this.flags | FrameFlag.MORE;
-      target.writeUInt32LE(this.#callId, at + 4);
-      at += FRAME_HEADER_BYTES + payload.copy(target, at + FRAME_HEADER_BYTES, from, from + size);
+    for (let writeOffset = start; writeOffset < end; ) {
+      const payloadOffset = this.#payloadOffset;
+      const fragmentBytes = this.payloadBytes();
+      this.#payloadOffset += fragmentBytes;
+      this.isEmpty = this.#payloadOffset === payload.length;
+      target.writeUInt16LE(fragmentBytes, writeOffset);
+      target[writeOffset + 2] = FrameType.MESSAGE;
+      target[writeOffset + 3] = this.isEmpty ? this.flags : this.flags | FrameFlag.MORE;
+      target.writeUInt32LE(this.#callId, writeOffset + 4);
+      writeOffset +=
+        FRAME_HEADER_BYTES +
+        payload.copy(target, writeOffset + FRAME_HEADER_BYTES, payloadOffset, payloadOffset + fragmentBytes);
     }
     if (this.isEmpty) releaseToBufferPool(payload);
   }

@@ -53,7 +53,7 @@ export class ReadSlice implements Task {
   release(): void {
     if (!this.#isHeld) return;
     this.#isHeld = false;
-    this.#yield();
+    this.#yieldToEventLoop();
   }
 
   /** Counts input that is being handled, and checks the elapsed time after every 1 KiB. */
@@ -76,7 +76,7 @@ export class ReadSlice implements Task {
       this.#nextTimedSliceAt = now + WATCH_EVERY_MS;
       this.#sliceStartedAt = now;
       clock.afterInput(this.#endSlice);
-    } else if (now - this.#sliceStartedAt >= TIME_SLICE_MS) this.#yield();
+    } else if (now - this.#sliceStartedAt >= TIME_SLICE_MS) this.#yieldToEventLoop();
   }
 
   /**
@@ -89,7 +89,7 @@ export class ReadSlice implements Task {
     if (this.#handlerCount++ % HANDLERS_PER_CHECK !== 0) return;
     const startedAt = Math.max(this.checkedAt, inputAt);
     this.checkElapsed();
-    if (this.checkedAt - startedAt >= TIME_SLICE_MS) this.#yield();
+    if (this.checkedAt - startedAt >= TIME_SLICE_MS) this.#yieldToEventLoop();
   }
 
   /** Handles the buffered input, until it is finished or the new time slice is used up. */
@@ -107,7 +107,7 @@ export class ReadSlice implements Task {
     if (!this.isPaused) this.#onCaughtUp();
   }
 
-  #yield(): void {
+  #yieldToEventLoop(): void {
     for (const lane of this.#lanes) lane.pause();
     if (!this.isWaiting) this.#scheduler.schedule(this);
     this.isWaiting = true;

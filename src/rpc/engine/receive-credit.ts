@@ -27,11 +27,11 @@ export class ReceiveCredit {
    */
   #ungrantedBytes = 0;
   #isPullDue = false;
-  #unread: Compactable[] = [];
-  readonly #compact = (): void => {
-    const unread = this.#unread;
-    this.#unread = [];
-    for (const messages of unread) messages.compact();
+  #unreadQueues: Compactable[] = [];
+  readonly #compactUnread = (): void => {
+    const unreadQueues = this.#unreadQueues;
+    this.#unreadQueues = [];
+    for (const messages of unreadQueues) messages.compact();
   };
 
   constructor({ settings, memory, clock, owner }: ReceiveCreditOptions) {
@@ -77,8 +77,8 @@ export class ReceiveCredit {
    */
   get extraCreditBytes(): number {
     const { connectionCreditBytes } = this.settings;
-    const leftBytes = Math.max(0, MAX_PULLED_WINDOWS * connectionCreditBytes + Math.min(0, this.#ungrantedBytes));
-    return Math.floor(leftBytes / 4 / Math.max(MIN_SHARING_CALLS, this.#owner.countCalls()));
+    const availableBytes = Math.max(0, MAX_PULLED_WINDOWS * connectionCreditBytes + Math.min(0, this.#ungrantedBytes));
+    return Math.floor(availableBytes / 4 / Math.max(MIN_SHARING_CALLS, this.#owner.countCalls()));
   }
 
   /**
@@ -124,11 +124,11 @@ export class ReceiveCredit {
    * stream that has not grown.
    */
   lend(bytes: number): number {
-    const leftBytes = Math.min(
+    const availableBytes = Math.min(
       this.settings.connectionCreditBytes - this.memory.lentBytes,
       this.memory.budget.lendableBytes,
     );
-    const lentBytes = Math.max(0, Math.min(bytes, leftBytes));
+    const lentBytes = Math.max(0, Math.min(bytes, availableBytes));
     this.#addLoan(lentBytes);
     return lentBytes;
   }
@@ -155,10 +155,10 @@ export class ReceiveCredit {
     this.#ungrantedBytes += charge;
     this.memory.addInput(-charge);
     if (this.#ungrantedBytes * 4 < this.settings.connectionCreditBytes || this.memory.withholdsCredit()) return;
-    const bytes = this.#ungrantedBytes;
-    this.#windowBytes += bytes;
+    const ungrantedBytes = this.#ungrantedBytes;
+    this.#windowBytes += ungrantedBytes;
     this.#ungrantedBytes = 0;
-    this.#owner.grant(bytes);
+    this.#owner.grant(ungrantedBytes);
   }
 
   /**
@@ -166,7 +166,7 @@ export class ReceiveCredit {
    * iteration. Call this at most once per iteration for each stream.
    */
   compactLater(messages: Compactable): void {
-    if (this.#unread.push(messages) === 1) this.#clock.afterInput(this.#compact);
+    if (this.#unreadQueues.push(messages) === 1) this.#clock.afterInput(this.#compactUnread);
   }
 }
 

@@ -40,7 +40,7 @@ export class SendScheduler {
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;
   readonly #burstBytes: number;
-  readonly #ready = new Queue<Sender>();
+  readonly #readySenders = new Queue<Sender>();
   readonly #awaitingCredit = new LinkedList<Sender>();
 
   /**
@@ -80,36 +80,36 @@ export class SendScheduler {
 
   /** Whether a sender can continue in the next flush. */
   get hasReady(): boolean {
-    return this.#ready.length > 0;
+    return this.#readySenders.length > 0;
   }
 
   add(sender: Sender): void {
     if (sender.isScheduled) return;
     sender.isScheduled = true;
-    this.#ready.push(sender);
+    this.#readySenders.push(sender);
     this.#onReady();
   }
 
   /** Lets the ready senders take turns, until none can continue or the burst limit is reached. */
   run(): void {
-    for (let budget = this.#burstBytes; budget > 0; ) {
-      const sender = this.#nextReady();
+    for (let budgetBytes = this.#burstBytes; budgetBytes > 0; ) {
+      const sender = this.#nextReadySender();
       if (!sender) return;
-      const outcome = sender.step();
+      const stepOutcome = sender.step();
       this.sentBytes += sender.stepBytes;
-      budget -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
-      if (outcome === 'again') this.#ready.push(sender);
-      else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);
-      else if (outcome === 'lane') sender.lane.awaitingDrain.push(sender);
+      budgetBytes -= Math.max(MIN_STEP_BYTES, sender.stepBytes);
+      if (stepOutcome === 'again') this.#readySenders.push(sender);
+      else if (stepOutcome === 'connectionCredit') this.#awaitingCredit.push(sender);
+      else if (stepOutcome === 'lane') sender.lane.awaitingDrain.push(sender);
       else sender.isScheduled = false;
       // When a sender's queue empties, its `onWritable` callback may queue another message at once.
-      if (outcome === 'done' && sender.hasWaiting) this.add(sender);
+      if (stepOutcome === 'done' && sender.hasWaiting) this.add(sender);
     }
   }
 
   /** Moves all senders from a list that waited for credit or for a lane to the ready queue. */
   wake(parked: LinkedList<Sender>): void {
-    for (let sender = parked.shift(); sender; sender = parked.shift()) this.#ready.push(sender);
+    for (let sender = parked.shift(); sender; sender = parked.shift()) this.#readySenders.push(sender);
     if (this.hasReady) this.#onReady();
   }
 
@@ -117,13 +117,13 @@ export class SendScheduler {
   stopAwaitingCredit(sender: Sender): void {
     if (sender.list !== this.#awaitingCredit) return;
     this.#awaitingCredit.remove(sender);
-    this.#ready.push(sender);
+    this.#readySenders.push(sender);
     this.#onReady();
   }
 
   /** Empties the ready queue, because the connection has ended. */
   clear(): void {
-    this.#ready.clear();
+    this.#readySenders.clear();
   }
 
   /**
@@ -131,11 +131,11 @@ export class SendScheduler {
    * against the burst limit. Otherwise a peer that cancels calls as fast as it makes them could
    * grow the queue without bound.
    */
-  #nextReady(): Sender | undefined {
-    let sender = this.#ready.shift();
+  #nextReadySender(): Sender | undefined {
+    let sender = this.#readySenders.shift();
     while (sender?.isStopped) {
       sender.isScheduled = false;
-      sender = this.#ready.shift();
+      sender = this.#readySenders.shift();
     }
     return sender;
   }
@@ -174,15 +174,15 @@ export interface Sender extends Linked<Sender> {
  */
 export class SendSlots {
   #slotsInUse = 0;
-  readonly #waiting = new LinkedList<Sender>();
+  readonly #waitingSenders = new LinkedList<Sender>();
 
   /**
    * Takes a slot, or queues the sender and returns false. A later {@link release} returns the
    * queued sender, which must then try again.
    */
   acquire(sender: Sender): boolean {
-    if (this.#slotsInUse >= MAX_SLOTS) {
-      this.#waiting.push(sender);
+    if (this.#slotsInUse >= MAX_SEND_SLOTS) {
+      this.#waitingSenders.push(sender);
       return false;
     }
     this.#slotsInUse++;
@@ -192,9 +192,9 @@ export class SendSlots {
   /** Frees a slot, and returns the waiting sender that may acquire it next, if there is one. */
   release(): Sender | undefined {
     this.#slotsInUse--;
-    return this.#waiting.shift();
+    return this.#waitingSenders.shift();
   }
 }
 
 /** With the default windows, this many messages use all of a connection's credit. */
-const MAX_SLOTS = 16;
+const MAX_SEND_SLOTS = 16;

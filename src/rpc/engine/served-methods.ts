@@ -17,9 +17,9 @@ import { LayoutSyntaxError, type LayoutType, type MethodSchema, readLayoutType }
  * needed if the fingerprints are equal.
  */
 export class ServedMethods {
-  readonly #byName = new Map<string, { readonly index: number; readonly method: HelloMethod }>();
+  readonly #methodsByName = new Map<string, { readonly index: number; readonly method: HelloMethod }>();
   /** How a REQUEST identifies each method that was compared, or why it cannot be called. */
-  readonly #references = new WeakMap<AnyMethod, number | HelloMethod | RpcError>();
+  readonly #methodReferences = new WeakMap<AnyMethod, number | HelloMethod | RpcError>();
   /** The server's layouts of the compared methods whose fingerprints differ from the client's. */
   readonly otherLayouts: WeakMap<AnyMethod, MethodLayout> = new WeakMap();
   /** A cache for the method of the previous call, because most calls use the same method again. */
@@ -27,7 +27,7 @@ export class ServedMethods {
   #lastReference: number | HelloMethod = 0;
 
   learn(methods: readonly HelloMethod[]): void {
-    for (const [index, method] of methods.entries()) this.#byName.set(method.name, { index, method });
+    for (const [index, method] of methods.entries()) this.#methodsByName.set(method.name, { index, method });
   }
 
   /**
@@ -46,14 +46,15 @@ export class ServedMethods {
   }
 
   has(name: string): boolean {
-    return this.#byName.has(name);
+    return this.#methodsByName.has(name);
   }
 
   /** Returns whether {@link referenceTo} needs the server's layout of the method first. */
   mustCompare(method: AnyMethod): boolean {
-    if (method.fingerprint === '' || this.#references.has(method)) return false;
-    const served = this.#byName.get(method.name)?.method;
-    const mayDiffer = served === undefined || (served.kind === method.kind && fingerprintsDiffer(served, method));
+    if (method.fingerprint === '' || this.#methodReferences.has(method)) return false;
+    const servedMethod = this.#methodsByName.get(method.name)?.method;
+    const mayDiffer =
+      servedMethod === undefined || (servedMethod.kind === method.kind && fingerprintsDiffer(servedMethod, method));
     // Read `schema` last, because a service without generated code computes it on first access.
     return mayDiffer && method.schema !== undefined;
   }
@@ -63,16 +64,16 @@ export class ServedMethods {
    * undefined if the server does not have the method, or has no layout for it.
    */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined, address: string): void {
-    const announced = this.#byName.get(method.name);
+    const announcedMethod = this.#methodsByName.get(method.name);
     this.#lastMethod = undefined;
     if (served === undefined) {
       // A method that HELLO did not announce is called by name. The server may have registered it
       // by the time the call arrives, and otherwise refuses the call.
-      this.#references.set(
+      this.#methodReferences.set(
         method,
-        announced === undefined
+        announcedMethod === undefined
           ? method
-          : definitionsDiffer(method.name, address, 'the server does not know its layout'),
+          : definitionMismatch(method.name, address, 'the server does not know its layout'),
       );
       return;
     }
@@ -83,21 +84,22 @@ export class ServedMethods {
     if (isComparable && served.layout !== undefined) this.otherLayouts.set(method, served.layout);
     // For a method that is called by name, the server compares the fingerprints itself. The request
     // therefore carries the server's own fingerprint, so that a compatible method is accepted.
-    this.#references.set(
+    this.#methodReferences.set(
       method,
-      error ?? announced?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint },
+      error ??
+        announcedMethod?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint },
     );
   }
 
   #findReference(method: AnyMethod, address: string): number | HelloMethod {
-    const reference = this.#references.get(method);
+    const reference = this.#methodReferences.get(method);
     if (typeof reference === 'number') return reference;
-    if (reference === undefined) return this.#compare(method, address);
+    if (reference === undefined) return this.#compareWithServed(method, address);
     if (reference instanceof RpcError) throw reference;
     return reference;
   }
 
-  #compare(method: AnyMethod, address: string): number | HelloMethod {
+  #compareWithServed(method: AnyMethod, address: string): number | HelloMethod {
     if (this.mustCompare(method)) {
       throw new RpcError(
         'UNAVAILABLE',
@@ -107,12 +109,12 @@ export class ServedMethods {
         },
       );
     }
-    const served = this.#byName.get(method.name);
-    if (served) {
-      const error = methodMismatch(method, served.method, address);
+    const announcedMethod = this.#methodsByName.get(method.name);
+    if (announcedMethod) {
+      const error = methodMismatch(method, announcedMethod.method, address);
       if (error) throw error;
-      this.#references.set(method, served.index);
-      return served.index;
+      this.#methodReferences.set(method, announcedMethod.index);
+      return announcedMethod.index;
     }
     if (Buffer.byteLength(method.name) > MAX_METHOD_NAME_BYTES)
       throw invalidArgument('the method name', `at most ${MAX_METHOD_NAME_BYTES} bytes`, method.name);
@@ -130,7 +132,7 @@ export function methodMismatch(called: HelloMethod, served: HelloMethod, where: 
     return peerError('UNIMPLEMENTED', message, { notTaken: true });
   }
   if (!fingerprintsDiffer(called, served)) return undefined;
-  return definitionsDiffer(
+  return definitionMismatch(
     served.name,
     where,
     `its fingerprint is ${served.fingerprint} there and ${called.fingerprint} at the caller`,
@@ -156,25 +158,25 @@ function fingerprintsDiffer(one: HelloMethod, other: HelloMethod): boolean {
  */
 function checkCompatibility(called: AnyMethod, served: ServedLayout, where: string): RpcError | undefined {
   if (called.schema === undefined || served.layout === undefined)
-    return definitionsDiffer(called.name, where, NOTHING_TO_COMPARE);
+    return definitionMismatch(called.name, where, NOTHING_TO_COMPARE);
   let serverSchema: MethodSchema;
   try {
     serverSchema = toSchema(served.method.kind, served.layout);
   } catch (error) {
     if (error instanceof LayoutSyntaxError)
-      return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
+      return definitionMismatch(called.name, where, `its layout is unreadable: ${error.message}`);
     throw error;
   }
   const differences = compareLayouts(toSchema(called.kind, called.schema), serverSchema);
-  const [first, ...others] = differences.filter((difference) => verdictOf(difference) === 'breaking');
-  if (first === undefined) return undefined;
-  const more =
+  const [firstBreaking, ...others] = differences.filter((difference) => verdictOf(difference) === 'breaking');
+  if (firstBreaking === undefined) return undefined;
+  const othersSuffix =
     others.length === 0 ? '' : `, and ${others.length} more ${others.length === 1 ? 'difference' : 'differences'}`;
-  return definitionsDiffer(called.name, where, `${describeDifference(first)}${more}`);
+  return definitionMismatch(called.name, where, `${describeDifference(firstBreaking)}${othersSuffix}`);
 }
 
 /** The error for a method with incompatible definitions on the two sides. */
-function definitionsDiffer(name: string, where: string, reason: string): RpcError {
+function definitionMismatch(name: string, where: string, reason: string): RpcError {
   const message = `${name} has another definition at ${where}: ${reason}; generate both sides from one definition`;
   return peerError('FAILED_PRECONDITION', message, { notTaken: true });
 }
@@ -213,16 +215,16 @@ function describeDifference({ change, path, subject, first, second }: LayoutDiff
 }
 
 function toSchema(kind: MethodKind, { request, response, error, shapes }: MethodLayout): MethodSchema {
-  const types = new Map<string, LayoutType>();
+  const layoutTypes = new Map<string, LayoutType>();
   shapes.forEach((text, index) => {
-    types.set(String(index), readLayoutType(text));
+    layoutTypes.set(String(index), readLayoutType(text));
   });
   return {
     kind,
     request: readLayoutType(request),
     response: response === undefined ? undefined : readLayoutType(response),
     error: error === undefined ? undefined : readLayoutType(error),
-    types,
+    types: layoutTypes,
   };
 }
 

@@ -138,25 +138,25 @@ export abstract class ServerCall extends Call {
     const { sending } = this.owner.connection;
     const lane = this.lane as FrameLane;
     const { out } = lane;
-    const hasUnread = sending.waitingBytes > 0;
+    const hasUnreadOutput = sending.waitingBytes > 0;
     try {
-      const start = out.begin(FrameType.RESPONSE, 0, this.id);
-      if (this.responseMetadata !== undefined) this.#appendMetadata(start);
-      const size = encodeInto(lane, start, this.method.response, value, sending);
-      if (size > MAX_FRAME_PAYLOAD_BYTES) {
-        this.sendInParts(this.owner.connection, start);
-        this.#onOutputQueued(hasUnread);
+      const frameStart = out.begin(FrameType.RESPONSE, 0, this.id);
+      if (this.responseMetadata !== undefined) this.#appendMetadata(frameStart);
+      const bodyBytes = encodeInto(lane, frameStart, this.method.response, value, sending);
+      if (bodyBytes > MAX_FRAME_PAYLOAD_BYTES) {
+        this.sendInParts(this.owner.connection, frameStart);
+        this.#onOutputQueued(hasUnreadOutput);
         // Free the service's slot now. The handler has finished, and the time that the rest of the
         // response takes depends only on how fast the client reads.
         this.#releaseServiceSlot();
-        return this.outbound?.whenDrained(() => this.#finish());
+        return this.outbound?.whenDrained(() => this.#finishCall());
       }
-      out.finish(start);
+      out.finish(frameStart);
       lane.flushSoon();
     } catch (error) {
       return this.onUnsendable(responseError(this.method, error));
     }
-    this.#finish();
+    this.#finishCall();
   }
 
   /**
@@ -173,9 +173,9 @@ export abstract class ServerCall extends Call {
       this.responseMetadata = undefined;
     }
     try {
-      const hasUnread = this.owner.connection.sending.waitingBytes > 0;
+      const hasUnreadOutput = this.owner.connection.sending.waitingBytes > 0;
       if (this.outbound.send(this.method.response, value, isBatched)) return true;
-      this.#onOutputQueued(hasUnread);
+      this.#onOutputQueued(hasUnreadOutput);
       return this.isEnded;
     } catch (error) {
       throw responseError(this.method, error);
@@ -199,7 +199,7 @@ export abstract class ServerCall extends Call {
       if (this.isEnded) return;
       if (this.responseMetadata === undefined) this.sendLane.sendEmpty(FrameType.END, this.id);
       else this.#sendMetadata(FrameType.END);
-      this.#finish();
+      this.#finishCall();
     });
   }
 
@@ -210,26 +210,27 @@ export abstract class ServerCall extends Call {
    */
   fail(error: RpcError, isRefusal: boolean = isRelayRefusal(error)): void {
     if (this.isEnded) return;
-    const details = encodeDetails(this.method.error, error.details);
-    if (details instanceof Promise) void details.then((bytes) => this.#sendFailure(error, bytes, isRefusal));
-    else this.#sendFailure(error, details, isRefusal);
+    const encodedDetails = encodeDetails(this.method.error, error.details);
+    if (encodedDetails instanceof Promise)
+      void encodedDetails.then((bytes) => this.#sendFailure(error, bytes, isRefusal));
+    else this.#sendFailure(error, encodedDetails, isRefusal);
   }
 
   #sendFailure(error: RpcError, details: Uint8Array | undefined, isRefusal: boolean): void {
     if (this.isEnded) return;
-    const reply = {
+    const errorReply = {
       error: this.responseMetadata === undefined ? error : withMetadata(error, this.responseMetadata),
       details,
       flags: isRefusal ? FrameFlag.NOT_TAKEN : 0,
     };
-    const send = (): void => {
+    const sendReply = (): void => {
       if (this.isEnded) return;
-      sendError(this.sendLane, this.id, reply);
-      this.#finish(error);
+      sendError(this.sendLane, this.id, errorReply);
+      this.#finishCall(error);
       this.onFailed();
     };
-    if (this.outbound) this.outbound.whenDrained(send);
-    else send();
+    if (this.outbound) this.outbound.whenDrained(sendReply);
+    else sendReply();
   }
 
   /** Ends the call with an error at once, and stops the handler. */
@@ -242,11 +243,11 @@ export abstract class ServerCall extends Call {
   /** Ends the call without sending anything to the client, and stops the handler. */
   cancel(error: RpcError): void {
     if (this.isEnded) return;
-    // Set the error before `#finish` drops the queued messages, so that a handler that is waiting
-    // for the next message gets the real reason.
+    // Set the error before `#finishCall` drops the queued messages, so that a handler that is
+    // waiting for the next message gets the real reason.
     this.inbound?.cutOff(error);
     if (this.isRunning) this.abandon();
-    this.#finish(error);
+    this.#finishCall(error);
     this.onCancelled(error);
   }
 
@@ -315,15 +316,15 @@ export abstract class ServerCall extends Call {
     const { memory } = this.owner.admission;
     const overheadBytes = this.isCounted && !this.isEnded ? 0 : CALL_OVERHEAD_BYTES;
     const messageBytes = this.isRunning || !this.isStarted ? this.messageBytes : 0;
-    const bytes = this.isEnded && !this.isRunning ? 0 : overheadBytes + this.metadataBytes + messageBytes;
+    const heldBytes = this.isEnded && !this.isRunning ? 0 : overheadBytes + this.metadataBytes + messageBytes;
     const keptBytes = this.inbound !== undefined && !this.isEnded ? messageBytes : 0;
     memory.keptBytes += keptBytes - this.#keptBytes;
     this.#keptBytes = keptBytes;
     if (this.#isHeldAsInput) memory.inputBytes -= this.#heldBytes;
     this.#isHeldAsInput = !this.isStarted || (this.inbound !== undefined && !this.isEnded);
-    if (this.#isHeldAsInput) memory.inputBytes += bytes;
-    memory.add(bytes - this.#heldBytes);
-    this.#heldBytes = bytes;
+    if (this.#isHeldAsInput) memory.inputBytes += heldBytes;
+    memory.add(heldBytes - this.#heldBytes);
+    this.#heldBytes = heldBytes;
   }
 
   /**
@@ -347,7 +348,7 @@ export abstract class ServerCall extends Call {
     this.failNow(peerError('DEADLINE_EXCEEDED', `${this.method.name} did not finish before the caller's deadline`));
   }
 
-  #finish(error?: RpcError): void {
+  #finishCall(error?: RpcError): void {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
@@ -366,9 +367,9 @@ export abstract class ServerCall extends Call {
   /** Sends METADATA or END with the metadata that the handler has set. */
   #sendMetadata(type: number): void {
     const lane = this.sendLane;
-    const start = lane.out.begin(type, 0, this.id);
-    this.#appendMetadata(start);
-    lane.out.finish(start);
+    const frameStart = lane.out.begin(type, 0, this.id);
+    this.#appendMetadata(frameStart);
+    lane.out.finish(frameStart);
     lane.flushSoon();
   }
 
@@ -396,17 +397,22 @@ function sendError(
   reply: { readonly error: RpcError; readonly details?: Uint8Array | undefined; readonly flags?: number },
 ): void {
   const { error, details, flags = 0 } = reply;
-  const start = lane.out.begin(FrameType.ERROR, flags, callId);
+  const frameStart = lane.out.begin(FrameType.ERROR, flags, callId);
   writeError(error, details, lane.out.writer);
-  lane.out.finish(start);
+  lane.out.finish(frameStart);
   lane.flushSoon();
 }
 
 /** Adds the metadata that the handler has set to its error. The error's own metadata wins. */
 function withMetadata(error: RpcError, metadata: Metadata): RpcError {
   const { code, message, retryable, notTaken, retryAfterMs } = error;
-  const hint = retryAfterMs === undefined ? {} : { retryAfterMs };
-  return new RpcError(code, message, { retryable, notTaken, ...hint, metadata: { ...metadata, ...error.metadata } });
+  const retryHint = retryAfterMs === undefined ? {} : { retryAfterMs };
+  return new RpcError(code, message, {
+    retryable,
+    notTaken,
+    ...retryHint,
+    metadata: { ...metadata, ...error.metadata },
+  });
 }
 
 /**
@@ -436,14 +442,16 @@ function encodeDetails(
 ): Uint8Array | undefined | Promise<Uint8Array | undefined> {
   if (details === undefined) return undefined;
   if (!codec) return isBytes(details) ? details : undefined;
-  const encode = (value: unknown): Uint8Array => {
+  const encodeToBytes = (value: unknown): Uint8Array => {
     const writer = new ByteWriter(128);
     codec.encode(value, writer);
     return writer.take();
   };
   try {
-    const prepared = codec.prepare === undefined ? details : codec.prepare(details);
-    return prepared instanceof Promise ? prepared.then(encode).catch(() => undefined) : encode(prepared);
+    const preparedDetails = codec.prepare === undefined ? details : codec.prepare(details);
+    return preparedDetails instanceof Promise
+      ? preparedDetails.then(encodeToBytes).catch(() => undefined)
+      : encodeToBytes(preparedDetails);
   } catch {
     // The details do not fit this service's error type, for example because the handler passed on
     // an error of another call.

@@ -44,12 +44,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   /** How many handlers of this connection are still running although their calls have ended. */
   abandoned = 0;
   readonly #events: ServerConnectionEvents;
-  readonly #table: MethodTable;
+  readonly #methodTable: MethodTable;
   /**
    * The methods in the order in which this connection's HELLO announced them. The entries are
    * updated in place, so they also lead to a handler that was replaced after the HELLO.
    */
-  #announced: readonly MethodSlot[] = [];
+  #announcedSlots: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
   readonly #deadlines: CallDeadlines;
   readonly #stallTimer: StallTimer;
@@ -60,12 +60,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * worker.
    */
   #isClusterClient = false;
-  #closing: AbortController | undefined;
+  #closingController: AbortController | undefined;
 
   constructor(transport: Connection, events: ServerConnectionEvents, options: ServerCallsOptions) {
     const { environment, admission } = options;
     this.#events = events;
-    this.#table = options.table;
+    this.#methodTable = options.table;
     this.admission = admission;
     this.items = new YieldCounter(environment.scheduler.clock);
     // Seeds the table's hash with a value that clients cannot guess, because they choose the call
@@ -73,7 +73,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#calls = new CallTable(environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, { ...options, budget: admission.memory, isServer: true });
-    this.#backpressure = new Backpressure(this.connection.memory, this.connection.sending, () => this.#freeSlots > 0);
+    this.#backpressure = new Backpressure(
+      this.connection.memory,
+      this.connection.sending,
+      () => this.#freeSlotCount > 0,
+    );
     this.#stallTimer = new StallTimer(this.connection, environment.deadlines, this);
   }
 
@@ -82,9 +86,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   get closing(): AbortSignal {
-    this.#closing ??= new AbortController();
-    if (this.#isDraining) this.#closing.abort(closingError());
-    return this.#closing.signal;
+    this.#closingController ??= new AbortController();
+    if (this.#isDraining) this.#closingController.abort(closingError());
+    return this.#closingController.signal;
   }
 
   get clusterName(): string | undefined {
@@ -96,8 +100,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * fixes the index of each method.
    */
   get methods(): readonly HelloMethod[] {
-    this.#announced = this.#table.slots();
-    return this.#announced.map(({ method }) => ({
+    this.#announcedSlots = this.#methodTable.slots();
+    return this.#announcedSlots.map(({ method }) => ({
       name: method.name,
       kind: method.kind,
       fingerprint: method.fingerprint,
@@ -114,11 +118,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!lane || !this.connection.isOpen) return this.close(reason);
     if (this.#isDraining) return;
     this.#isDraining = true;
-    this.#closing?.abort(closingError());
-    const start = lane.out.begin(FrameType.GOAWAY, 0, 0);
+    this.#closingController?.abort(closingError());
+    const frameStart = lane.out.begin(FrameType.GOAWAY, 0, 0);
     lane.out.writer.writeUint32(this.#lastAcceptedId);
     lane.out.writer.writeString(reason);
-    lane.out.finish(start);
+    lane.out.finish(frameStart);
     lane.flushSoon();
     this.connection.liveness.ask();
   }
@@ -189,22 +193,22 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   onClosed(error: RpcError, info: CloseInfo): void {
     if (this.abandoned > 0) this.admission.memory.add(CLOSED_CONNECTION_BYTES);
     this.#stallTimer.stop();
-    const lost = new RpcError('CANCELLED', `The caller's connection ended: ${error.message}`);
+    const connectionLostError = new RpcError('CANCELLED', `The caller's connection ended: ${error.message}`);
     this.#deadlines.stop();
-    for (const call of this.#calls.values()) call.cancel(lost);
+    for (const call of this.#calls.values()) call.cancel(connectionLostError);
     this.#events.onClosed(error, info);
   }
 
   #onRequest(lane: FrameLane, frame: Frame): void {
     const { callId } = frame;
     if (callId === 0 || this.#calls.has(callId)) return this.connection.violate(`call ${callId} was begun twice`);
-    const isNew = callId > this.#lastAcceptedId;
+    const isNewCallId = callId > this.#lastAcceptedId;
     // GOAWAY has told the client that this call is not accepted.
-    if (this.#isDraining && isNew) return;
+    if (this.#isDraining && isNewCallId) return;
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
-    let head: RequestHead;
+    let requestHead: RequestHead;
     try {
-      head = readRequestHead(frame.flags, reader, this.connection.settings.maxMetadataBytes);
+      requestHead = readRequestHead(frame.flags, reader, this.connection.settings.maxMetadataBytes);
     } catch (error) {
       // Metadata above the limit fails only this call; the connection stays open.
       if (!(error instanceof RpcError)) throw error;
@@ -212,26 +216,30 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       return refuse(lane, callId, error);
     }
     const dataStart = reader.position;
-    if (isNew) this.#lastAcceptedId = callId;
-    const slot = typeof head.method === 'number' ? this.#announced[head.method] : this.#table.find(head.method.name);
-    if (slot === undefined) {
+    if (isNewCallId) this.#lastAcceptedId = callId;
+    const methodSlot =
+      typeof requestHead.method === 'number'
+        ? this.#announcedSlots[requestHead.method]
+        : this.#methodTable.find(requestHead.method.name);
+    if (methodSlot === undefined) {
       this.admission.recordRefusal('unknownMethod');
-      return refuse(lane, callId, unknownMethod(head.method));
+      return refuse(lane, callId, unknownMethod(requestHead.method));
     }
-    const refusal = this.#refusalOf(slot, head, frame.flags);
+    const refusal = this.#refusalOf(methodSlot, requestHead, frame.flags);
     if (refusal) {
-      this.#endReservations(slot);
+      this.#endReservations(methodSlot);
       return refuse(lane, callId, refusal);
     }
-    const call = slot.open({ method: slot.method, metadata: head.metadata, owner: this });
+    const call = methodSlot.open({ method: methodSlot.method, metadata: requestHead.metadata, owner: this });
     call.id = callId;
     call.lane = lane;
-    call.isAlwaysTaken = slot.isAlwaysTaken;
-    call.limit = slot.limit;
-    if (!slot.isAlwaysTaken) this.hasServed = true;
-    else this.isNodeLink ||= /^rpcnet\.(?:cluster\.|pool\.view)/u.test(slot.method.name);
-    if (head.metadata !== NO_METADATA) call.metadataBytes = metadataMemory(head.metadata, dataStart - frame.start);
-    this.#begin(call, head.remainingMs);
+    call.isAlwaysTaken = methodSlot.isAlwaysTaken;
+    call.limit = methodSlot.limit;
+    if (!methodSlot.isAlwaysTaken) this.hasServed = true;
+    else this.isNodeLink ||= /^rpcnet\.(?:cluster\.|pool\.view)/u.test(methodSlot.method.name);
+    if (requestHead.metadata !== NO_METADATA)
+      call.metadataBytes = metadataMemory(requestHead.metadata, dataStart - frame.start);
+    this.#beginCall(call, requestHead.remainingMs);
     if (this.admission.hasReserved(call.peer) || call.limit?.hasReserved(call.peer)) this.#takeReservedSlot(call);
     this.#deliverRequest(call, frame, dataStart);
     if (!call.isEnded && !call.isStarted) call.recount();
@@ -242,11 +250,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * keep a closed connection in memory, so that connection is charged to the memory budget too.
    */
   countAbandoned(change: 1 | -1): void {
-    const before = Math.sign(this.abandoned);
+    const previousSign = Math.sign(this.abandoned);
     this.abandoned += change;
     this.admission.abandoned += change;
     if (this.connection.closed)
-      this.admission.memory.add((Math.sign(this.abandoned) - before) * CLOSED_CONNECTION_BYTES);
+      this.admission.memory.add((Math.sign(this.abandoned) - previousSign) * CLOSED_CONNECTION_BYTES);
     else if (this.#backpressure.pendingRequests > 0) this.connection.flushSoon();
   }
 
@@ -255,7 +263,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * after its call was cancelled keeps its slot. The client cannot know that, so its next request
    * may have to wait for the slot.
    */
-  get #freeSlots(): number {
+  get #freeSlotCount(): number {
     return this.connection.settings.maxCalls - (this.#calls.size - this.#backpressure.pendingRequests) - this.abandoned;
   }
 
@@ -270,13 +278,13 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.#isClusterClient || this.admission.isInSetup ? this.admission.refusalOfHealth(slot) : undefined;
     if (healthRefusal) return healthRefusal;
     const { settings, transport } = this.connection;
-    const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
-    return calls >= settings.maxCalls
-      ? this.admission.connectionFull(calls)
+    const callCount = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
+    return callCount >= settings.maxCalls
+      ? this.admission.connectionFull(callCount)
       : this.admission.refusalAtArrival(slot, head, transport.peer);
   }
 
-  #begin(call: ServerCall, remainingMs: number): void {
+  #beginCall(call: ServerCall, remainingMs: number): void {
     const { kind } = call.method;
     this.#calls.add(call);
     if (remainingMs !== Number.POSITIVE_INFINITY) {
@@ -310,11 +318,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   #deliverRequest(call: ServerCall, frame: Frame, dataStart: number): void {
-    const isWhole =
+    const isWholeMessage =
       (frame.flags & FrameFlag.MORE) === 0 && frame.end - dataStart <= this.connection.settings.maxMessageBytes;
-    if (isWhole || call.inbound) return this.#serve(call, frame.bytes, dataStart, frame.end);
-    const outcome = call.receiveFirst(this.connection, frame, dataStart);
-    if (outcome === 'tooLarge') call.failNow(this.#tooLargeError(call));
+    if (isWholeMessage || call.inbound) return this.#serveRequest(call, frame.bytes, dataStart, frame.end);
+    const receiveOutcome = call.receiveFirst(this.connection, frame, dataStart);
+    if (receiveOutcome === 'tooLarge') call.failNow(this.#tooLargeError(call));
     else this.#onInputHeld(call);
   }
 
@@ -323,33 +331,33 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * stream waits only for a slot and not for memory, because flow control already limits its
    * messages.
    */
-  #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
+  #serveRequest(call: ServerCall, bytes: Buffer, start: number, end: number): void {
+    const hasSlot = this.abandoned === 0 || this.#freeSlotCount >= 0;
     if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity())))
-      this.#run(call, bytes, start, end);
+      this.#runCall(call, bytes, start, end);
     else this.#queueRequest(call, copyIfSmallView(bytes.subarray(start, end)));
   }
 
   #queueRequest(call: ServerCall, request: Buffer): void {
-    const start = (): void => {
+    const startCall = (): void => {
       try {
-        if (this.#mayStart(call)) this.#run(call, request, 0, request.length);
+        if (this.#mayStart(call)) this.#runCall(call, request, 0, request.length);
       } catch (error) {
         this.connection.closeForBug(FrameType.REQUEST, error);
       }
     };
     call.messageBytes = request.length;
     call.recount();
-    this.#backpressure.holdRequest(call, { bytes: request.length, start });
+    this.#backpressure.holdRequest(call, { bytes: request.length, start: startCall });
     this.#stallTimer.begin();
   }
 
   reportPending(): boolean {
-    const hasPending = this.#backpressure.pendingRequests > 0;
-    if (this.admission.memory.isFull && (hasPending || this.connection.unfinished.oldest))
+    const hasPendingRequests = this.#backpressure.pendingRequests > 0;
+    if (this.admission.memory.isFull && (hasPendingRequests || this.connection.unfinished.oldest))
       this.#events.onHeldUp?.('maxBufferedBytes');
-    else if (hasPending && this.#freeSlots <= 0) this.#events.onHeldUp?.('maxCalls');
-    return hasPending;
+    else if (hasPendingRequests && this.#freeSlotCount <= 0) this.#events.onHeldUp?.('maxCalls');
+    return hasPendingRequests;
   }
 
   /** Checks a call again after it has waited. Returns false if it has ended or is refused now. */
@@ -364,12 +372,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * its slot only at this point, because clients could otherwise fill the server with requests that
    * they never finish.
    */
-  #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
+  #runCall(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     // The deadline may have passed although its timer has not fired yet, because a busy process can
     // handle input first. Reading the clock is expensive, so only near deadlines are checked.
     const { clock, readSlice, liveness } = this.connection;
-    const isNear = call.deadlineAt - Math.max(readSlice.checkedAt, liveness.lastInputAt) < NEAR_MS;
-    if (isNear && call.deadlineAt <= clock.now()) {
+    const isDeadlineNear = call.deadlineAt - Math.max(readSlice.checkedAt, liveness.lastInputAt) < NEAR_DEADLINE_MS;
+    if (isDeadlineNear && call.deadlineAt <= clock.now()) {
       this.admission.recordRefusal('late');
       return call.onDeadline();
     }
@@ -420,15 +428,15 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   onResponsesStalled(): void {
     const isResponse = (call: ServerCall): boolean =>
       call.method.kind === 'unary' || call.method.kind === 'clientStreaming';
-    const waiting = this.all().filter((call) => isResponse(call) && call.outbound?.hasWaiting);
-    const callIds = waiting.map(({ id }) => id);
+    const waitingCalls = this.all().filter((call) => isResponse(call) && call.outbound?.hasWaiting);
+    const callIds = waitingCalls.map(({ id }) => id);
     this.#failStalled(callIds, (name, ms) => `The caller did not read the response to ${name} for ${ms} ms`);
   }
 
   onStreamsStalled(callIds: readonly number[]): void {
-    const describe = (name: string, ms: number): string =>
+    const describeStall = (name: string, ms: number): string =>
       `The caller did not read the stream of ${name} for ${ms} ms, and the server needs its memory (maxBufferedBytes)`;
-    this.#failStalled(callIds, describe);
+    this.#failStalled(callIds, describeStall);
   }
 
   /**
@@ -436,12 +444,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * requests whose handlers have not started.
    */
   #failStalled(callIds: readonly number[], describe: (method: string, ms: number) => string): void {
-    const stalled = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
+    const stalledCalls = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
     const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);
-    for (const call of stalled) call.failNow(peerError('DEADLINE_EXCEEDED', reasonOf(call)));
-    const [first] = stalled;
-    if (first && this.#calls.size === this.#backpressure.pendingRequests)
-      this.connection.close(CloseCode.NOT_READING, reasonOf(first));
+    for (const call of stalledCalls) call.failNow(peerError('DEADLINE_EXCEEDED', reasonOf(call)));
+    const [firstStalledCall] = stalledCalls;
+    if (firstStalledCall && this.#calls.size === this.#backpressure.pendingRequests)
+      this.connection.close(CloseCode.NOT_READING, reasonOf(firstStalledCall));
   }
 
   #onMessage(frame: Frame): void {
@@ -449,18 +457,19 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!receiving.take(frame)) return this.connection.violate('more bytes than the connection has credit for');
     const call = this.#calls.get(frame.callId);
     if (!call) return receiving.giveBack(frame.charge);
-    const outcome = call.receive(frame);
-    if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
-    if (outcome === 'tooLarge') return call.failNow(this.#tooLargeError(call));
-    if (outcome === 'unexpected')
+    const receiveOutcome = call.receive(frame);
+    if (receiveOutcome === 'overdrawn')
+      return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
+    if (receiveOutcome === 'tooLarge') return call.failNow(this.#tooLargeError(call));
+    if (receiveOutcome === 'unexpected')
       return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
-    if (outcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length))
+    if (receiveOutcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length))
       return this.#onInputHeld(call);
-    if (outcome !== 'complete' || !call.whole) return;
+    if (receiveOutcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
     this.connection.readSlice.checkElapsed();
-    if (this.#mayStart(call)) this.#serve(call, bytes, start, end);
+    if (this.#mayStart(call)) this.#serveRequest(call, bytes, start, end);
   }
 
   #onEnd(callId: number): void {
@@ -496,7 +505,7 @@ export function closingError(): RpcError {
 }
 
 /** A deadline closer than this is checked against the clock before the handler starts. */
-const NEAR_MS = 10_000;
+const NEAR_DEADLINE_MS = 10_000;
 
 /** The events that a server's connection reports to its owner. */
 export interface ServerConnectionEvents {

@@ -34,7 +34,7 @@ export class StallTimer implements DeadlineEntry {
   /** Starts the periodic checks, unless they are already running. */
   begin(): void {
     if (this.heapIndex !== NOT_IN_HEAP || this.#connection.closed) return;
-    this.deadlineAt = this.#connection.clock.now() + this.timeoutMs / CHECKS;
+    this.deadlineAt = this.#connection.clock.now() + this.timeoutMs / CHECKS_PER_TIMEOUT;
     this.#deadlines.add(this);
   }
 
@@ -48,14 +48,14 @@ export class StallTimer implements DeadlineEntry {
     // Skip the checks while input is paused locally, because the client's progress is not visible
     // then.
     if (!readSlice.isPaused) {
-      const requests = unfinished.findStalled(CHECKS);
-      if (requests.length > 0) this.#calls.onRequestsStalled(requests);
+      const stalledRequests = unfinished.findStalled(CHECKS_PER_TIMEOUT);
+      if (stalledRequests.length > 0) this.#calls.onRequestsStalled(stalledRequests);
       this.#checkResponses();
       this.#checkStreams();
     }
     if (backlogBytes > 0) this.#connection.onBacklog();
-    const hasPending = this.#calls.reportPending();
-    if (hasPending || unfinished.oldest !== undefined || sending.waitingBytes > 0) this.begin();
+    const hasPendingRequests = this.#calls.reportPending();
+    if (hasPendingRequests || unfinished.oldest !== undefined || sending.waitingBytes > 0) this.begin();
   }
 
   #checkResponses(): void {
@@ -63,15 +63,17 @@ export class StallTimer implements DeadlineEntry {
     const hasNoProgress = sending.unaryQueuedBytes > 0 && sending.sentBytes === this.#lastSentBytes;
     this.#lastSentBytes = sending.sentBytes;
     this.#missedChecks = hasNoProgress ? this.#missedChecks + 1 : 0;
-    if (this.#missedChecks <= CHECKS) return;
+    if (this.#missedChecks <= CHECKS_PER_TIMEOUT) return;
     this.#missedChecks = 0;
     this.#calls.onResponsesStalled();
   }
 
   #checkStreams(): void {
-    const stalled = this.#calls.all().filter(({ outbound }) => (outbound?.countUnreadCheck() ?? 0) > CHECKS);
-    if (stalled.length > 0 && this.#connection.memory.budget.isBusy)
-      this.#calls.onStreamsStalled(stalled.map(({ id }) => id));
+    const stalledCalls = this.#calls
+      .all()
+      .filter(({ outbound }) => (outbound?.countUnreadCheck() ?? 0) > CHECKS_PER_TIMEOUT);
+    if (stalledCalls.length > 0 && this.#connection.memory.budget.isBusy)
+      this.#calls.onStreamsStalled(stalledCalls.map(({ id }) => id));
   }
 }
 
@@ -92,4 +94,4 @@ export interface StallingCalls {
 }
 
 /** The timeout is divided into this many checks. */
-const CHECKS = 6;
+const CHECKS_PER_TIMEOUT = 6;

@@ -21,7 +21,7 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   seenLength = 0;
   missedChecks = 0;
   /** How many complete messages of the call have arrived, which is the index of the next one. */
-  #index = 0;
+  #nextMessageIndex = 0;
   #isPulled = false;
   /**
    * How many bytes the sender may send after a pulled message without using the connection's
@@ -55,7 +55,7 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
     // Keep the larger amount. The sender ignores a PULL for a message that it has already sent, and
     // may then still use the extra credit of an earlier PULL.
     this.#extraCreditBytes = Math.max(this.#extraCreditBytes, extraCreditBytes);
-    this.lane.sendPull(this.callId, this.#index, extraCreditBytes);
+    this.lane.sendPull(this.callId, this.#nextMessageIndex, extraCreditBytes);
   }
 
   /**
@@ -65,7 +65,7 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   protected admit({ flags, charge }: Frame): boolean {
     if ((flags & FrameFlag.PULLED) !== 0 && !this.#isPulled) this.#extraCreditBytes -= charge;
     if ((flags & FrameFlag.MORE) === 0) {
-      this.#index++;
+      this.#nextMessageIndex++;
       this.#isPulled = false;
     }
     return this.#extraCreditBytes >= 0;
@@ -84,7 +84,7 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
  * whenever {@link UnfinishedMessages} allows it.
  */
 export class InboundWhole extends UnfinishedMessage {
-  #window: number;
+  #windowBytes: number;
   #ungrantedBytes = 0;
   /**
    * Credit that was granted in addition to the usual window, so that a large message does not have
@@ -95,7 +95,7 @@ export class InboundWhole extends UnfinishedMessage {
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { callCreditBytes, maxMessageBytes } = unfinished.credit.settings;
     super(unfinished, lane, callId, new MessageAssembler(maxMessageBytes, unfinished.sizeHint));
-    this.#window = callCreditBytes;
+    this.#windowBytes = callCreditBytes;
   }
 
   get isHeldBack(): boolean {
@@ -104,27 +104,27 @@ export class InboundWhole extends UnfinishedMessage {
 
   /** Adds the first frame, which uses no credit. The message's bytes begin at offset `start`. */
   takeFirst(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
-    return this.#take(frame, start);
+    return this.#takeFrame(frame, start);
   }
 
   /** Adds a MESSAGE frame with a further fragment. */
   takeNext(frame: Frame): 'complete' | 'partial' | 'tooLarge' | 'overdrawn' {
     const { charge } = frame;
-    this.#window -= charge;
-    if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
+    this.#windowBytes -= charge;
+    if (this.#windowBytes < 0 || !this.admit(frame)) return 'overdrawn';
     this.unfinished.credit.giveBack(charge);
     this.#ungrantedBytes += charge;
-    const outcome = this.#take(frame, frame.start);
-    if (outcome === 'partial' && this.isHeldBack && this.unfinished.mayGrow(this)) {
-      if (this.#advanceCreditBytes === 0) this.#takeAdvance();
+    const assemblyOutcome = this.#takeFrame(frame, frame.start);
+    if (assemblyOutcome === 'partial' && this.isHeldBack && this.unfinished.mayGrow(this)) {
+      if (this.#advanceCreditBytes === 0) this.#takeAdvanceCredit();
       this.releaseCredit();
     }
-    return outcome;
+    return assemblyOutcome;
   }
 
   releaseCredit(): void {
     if (this.#ungrantedBytes === 0) return;
-    this.#window += this.#ungrantedBytes;
+    this.#windowBytes += this.#ungrantedBytes;
     this.lane.sendCredit(this.callId, this.#ungrantedBytes);
     this.#ungrantedBytes = 0;
   }
@@ -135,21 +135,21 @@ export class InboundWhole extends UnfinishedMessage {
     this.unfinished.remove(this);
   }
 
-  #takeAdvance(): void {
-    const advance = this.unfinished.credit.settings.connectionCreditBytes / ADVANCE_CREDIT_DIVISOR;
-    if (!this.unfinished.hasMemoryFor(advance)) return;
-    this.#advanceCreditBytes = advance;
-    this.#ungrantedBytes += advance;
-    this.unfinished.count(this, advance);
+  #takeAdvanceCredit(): void {
+    const advanceBytes = this.unfinished.credit.settings.connectionCreditBytes / ADVANCE_CREDIT_DIVISOR;
+    if (!this.unfinished.hasMemoryFor(advanceBytes)) return;
+    this.#advanceCreditBytes = advanceBytes;
+    this.#ungrantedBytes += advanceBytes;
+    this.unfinished.count(this, advanceBytes);
   }
 
-  #take(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
+  #takeFrame(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     const wasPartial = this.message.isPartial;
-    const outcome = this.message.add(frame, start);
-    if (outcome === 'complete' && wasPartial) this.unfinished.recordComplete(this);
-    if (outcome === 'partial') this.unfinished.count(this, this.#advanceCreditBytes);
+    const assemblyOutcome = this.message.add(frame, start);
+    if (assemblyOutcome === 'complete' && wasPartial) this.unfinished.recordComplete(this);
+    if (assemblyOutcome === 'partial') this.unfinished.count(this, this.#advanceCreditBytes);
     else this.unfinished.remove(this);
-    return outcome;
+    return assemblyOutcome;
   }
 }
 
@@ -171,7 +171,7 @@ export class UnfinishedMessages {
   readonly credit: ReceiveCredit;
   readonly #budgetBytes: number;
   readonly #messages = new LinkedList<UnfinishedMessage>();
-  #bytes = 0;
+  #unfinishedBytes = 0;
   /** The size of the last message that was completed. */
   #lastMessageBytes = 0;
   /**
@@ -184,9 +184,9 @@ export class UnfinishedMessages {
    * Whether any message may be waiting for credit. Without this flag, ending thousands of messages
    * would scan all others each time.
    */
-  #hasWaiting = false;
+  #hasWaitingMessage = false;
   /** Whether the oldest message was completed since the last `findStalled`. */
-  #hasCompleted = false;
+  #hasCompletedMessage = false;
 
   constructor(credit: ReceiveCredit) {
     this.credit = credit;
@@ -195,7 +195,7 @@ export class UnfinishedMessages {
 
   /** How much memory the incomplete messages use together. */
   get bytes(): number {
-    return this.#bytes;
+    return this.#unfinishedBytes;
   }
 
   get oldest(): UnfinishedMessage | undefined {
@@ -207,22 +207,22 @@ export class UnfinishedMessages {
    * one. Returns 0 if the preallocation allowance does not cover that size, or if memory is short.
    */
   readonly sizeHint = (): number => {
-    const bytes = this.#lastMessageBytes;
+    const lastMessageBytes = this.#lastMessageBytes;
     if (
-      bytes > this.#preallocationAllowance ||
-      this.#bytes + bytes > this.#budgetBytes ||
+      lastMessageBytes > this.#preallocationAllowance ||
+      this.#unfinishedBytes + lastMessageBytes > this.#budgetBytes ||
       !this.credit.memory.budget.isMostlyFree
     )
       return 0;
-    this.#preallocationAllowance -= bytes;
-    return bytes;
+    this.#preallocationAllowance -= lastMessageBytes;
+    return lastMessageBytes;
   };
 
   /** Records the size of a completed request or response, as the size hint for the next one. */
   recordComplete(whole: UnfinishedMessage): void {
     this.#lastMessageBytes = whole.message.end;
     this.#preallocationAllowance = Math.min(this.#preallocationAllowance + this.#lastMessageBytes, this.#budgetBytes);
-    if (whole === this.oldest) this.#hasCompleted = true;
+    if (whole === this.oldest) this.#hasCompletedMessage = true;
   }
 
   /**
@@ -235,7 +235,7 @@ export class UnfinishedMessages {
       this.#queueOf(message).add(message);
       this.pullOldest();
     }
-    this.#recount(message, MESSAGE_OVERHEAD_BYTES + message.message.partialBytes(ahead));
+    this.#recountBytes(message, MESSAGE_OVERHEAD_BYTES + message.message.partialBytes(ahead));
   }
 
   /**
@@ -245,7 +245,7 @@ export class UnfinishedMessages {
   pullOldest(): void {
     let message = this.#messages.first;
     if (message === undefined) return;
-    for (const exempt of this.#exemptMessages()) exempt.sendPull(0);
+    for (const exemptMessage of this.#exemptMessages()) exemptMessage.sendPull(0);
     if (!this.credit.isExhausted) return;
     for (let i = 0; message && i < MAX_PULLED_MESSAGES; i++, message = message.next) message.pull();
   }
@@ -255,7 +255,7 @@ export class UnfinishedMessages {
    * reassembly budget to stay free, and most of the server's memory to be free.
    */
   hasMemoryFor(bytes: number): boolean {
-    return this.#bytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isMostlyFree;
+    return this.#unfinishedBytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isMostlyFree;
   }
 
   /** Whether a message may get more credit now. */
@@ -263,8 +263,8 @@ export class UnfinishedMessages {
     const { memory } = this.credit;
     const mayGrow = memory.isShort()
       ? memory.mayComplete(message)
-      : this.#bytes <= this.#budgetBytes || message === this.oldest;
-    this.#hasWaiting ||= !mayGrow;
+      : this.#unfinishedBytes <= this.#budgetBytes || message === this.oldest;
+    this.#hasWaitingMessage ||= !mayGrow;
     return mayGrow;
   }
 
@@ -273,19 +273,19 @@ export class UnfinishedMessages {
     if (message.list === undefined) return;
     this.#messages.remove(message);
     this.#queueOf(message).delete(message);
-    this.#recount(message, 0);
+    this.#recountBytes(message, 0);
     this.resume();
   }
 
   /** Grants credit to the waiting messages that fit the memory budget now, oldest first. */
   resume(): void {
     this.pullOldest();
-    if (!this.#hasWaiting) return;
-    this.#hasWaiting = false;
-    for (const exempt of this.#exemptMessages()) if (exempt.isHeldBack) exempt.releaseCredit();
-    for (let waiting = this.#messages.first; waiting; waiting = waiting.next) {
-      if (!this.mayGrow(waiting)) return;
-      if (waiting.isHeldBack) waiting.releaseCredit();
+    if (!this.#hasWaitingMessage) return;
+    this.#hasWaitingMessage = false;
+    for (const exemptMessage of this.#exemptMessages()) if (exemptMessage.isHeldBack) exemptMessage.releaseCredit();
+    for (let waitingMessage = this.#messages.first; waitingMessage; waitingMessage = waitingMessage.next) {
+      if (!this.mayGrow(waitingMessage)) return;
+      if (waitingMessage.isHeldBack) waitingMessage.releaseCredit();
     }
   }
 
@@ -295,38 +295,40 @@ export class UnfinishedMessages {
    * stalled while an older message is growing, because the sender may finish the older one first.
    */
   findStalled(checks: number): number[] {
-    const stalled: number[] = [];
+    const stalledCallIds: number[] = [];
     const { credit } = this;
-    const exempt = this.#exemptMessages();
-    let hasProgress = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit());
-    const hasCompleted = this.#hasCompleted;
-    this.#hasCompleted = false;
+    const exemptMessages = this.#exemptMessages();
+    let hasProgress = this.#hasCompletedMessage || (credit.isUsedUp && credit.memory.withholdsCredit());
+    const hasCompletedMessage = this.#hasCompletedMessage;
+    this.#hasCompletedMessage = false;
     for (let message = this.#messages.first; message; message = message.next) {
-      const length = message.message.partialLength;
-      const hasGrown = length - message.seenLength >= MIN_GROWTH_BYTES;
-      if (hasGrown) message.seenLength = length;
+      const partialBytes = message.message.partialLength;
+      const hasGrown = partialBytes - message.seenLength >= MIN_GROWTH_BYTES;
+      if (hasGrown) message.seenLength = partialBytes;
       hasProgress ||= hasGrown;
       // If this message is denied credit, the later messages are not stalled either, because their
       // sender may be waiting to finish this one first.
       hasProgress ||= message.isHeldBack && credit.memory.isShort();
-      const isNotStalled = exempt.includes(message) ? hasGrown || hasCompleted : hasProgress || message.isHeldBack;
+      const isNotStalled = exemptMessages.includes(message)
+        ? hasGrown || hasCompletedMessage
+        : hasProgress || message.isHeldBack;
       message.missedChecks = isNotStalled ? 0 : message.missedChecks + 1;
-      if (message.missedChecks > checks) stalled.push(message.callId);
+      if (message.missedChecks > checks) stalledCallIds.push(message.callId);
     }
     // While memory is full, only the exempt messages get credit, so a stalled one blocks all
     // connections. In that case, fail every unfinished message of this connection. Otherwise each
     // of them could become exempt in turn, and block the server for another timeout.
-    return exempt.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalled;
+    return exemptMessages.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalledCallIds;
   }
 
   /** The messages of this connection that still get credit while the server's memory is full. */
   #exemptMessages(): readonly UnfinishedMessage[] {
     const { memory } = this.credit;
     if (!memory.isShort()) return NO_MESSAGES;
-    const oldest = [memory.budget.continuing, memory.budget.beginning].map(
+    const oldestMessages = [memory.budget.continuing, memory.budget.beginning].map(
       (queue) => queue.values().next().value as UnfinishedMessage | undefined,
     );
-    return oldest.filter(
+    return oldestMessages.filter(
       (message): message is UnfinishedMessage => message?.list === this.#messages && memory.mayComplete(message),
     );
   }
@@ -342,11 +344,11 @@ export class UnfinishedMessages {
     return isContinuing ? budget.continuing : budget.beginning;
   }
 
-  #recount(message: UnfinishedMessage, bytes: number): void {
-    const change = bytes - message.countedBytes;
+  #recountBytes(message: UnfinishedMessage, bytes: number): void {
+    const byteDelta = bytes - message.countedBytes;
     message.countedBytes = bytes;
-    this.#bytes += change;
-    this.credit.memory.addInput(change);
+    this.#unfinishedBytes += byteDelta;
+    this.credit.memory.addInput(byteDelta);
   }
 }
 

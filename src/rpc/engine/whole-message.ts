@@ -14,7 +14,7 @@ import { type Frame, FrameFlag } from '../wire/frame.ts';
  * {@link end}, until the next frame is added.
  */
 export class MessageAssembler {
-  bytes: Buffer = EMPTY;
+  bytes: Buffer = EMPTY_BUFFER;
   start = 0;
   end = 0;
   /** Whether a message is incomplete. */
@@ -27,7 +27,7 @@ export class MessageAssembler {
   /** How much memory the fragments keep alive, which can be more than their length. */
   #heldBytes = 0;
   /** The buffer into which incoming fragments are copied, as long as they fit. */
-  #copyBuffer: Buffer = EMPTY;
+  #copyBuffer: Buffer = EMPTY_BUFFER;
   /** How many bytes of {@link #copyBuffer} are in use. */
   #filledBytes = 0;
   /** The blocks that hold fragments. They are reused, so the application must never see them. */
@@ -71,20 +71,20 @@ export class MessageAssembler {
    * @throws MalformedBytesError if a fragment in the middle of a message is empty.
    */
   add(frame: Frame, start: number = frame.start): 'complete' | 'partial' | 'tooLarge' {
-    const total = this.#receivedBytes + frame.end - start;
-    if (total > this.#maxMessageBytes) {
+    const totalBytes = this.#receivedBytes + frame.end - start;
+    if (totalBytes > this.#maxMessageBytes) {
       this.clear();
       return 'tooLarge';
     }
     if ((frame.flags & FrameFlag.MORE) !== 0) {
-      if (!this.isPartial) this.#begin(total);
-      else if (total === this.#receivedBytes) throw new MalformedBytesError('a fragment without bytes');
+      if (!this.isPartial) this.#beginMessage(totalBytes);
+      else if (totalBytes === this.#receivedBytes) throw new MalformedBytesError('a fragment without bytes');
       this.#storeFragment(frame, start);
-      this.#receivedBytes = total;
+      this.#receivedBytes = totalBytes;
       return 'partial';
     }
     if (this.isPartial || frame.isBorrowed) {
-      this.#finish(frame, start, total);
+      this.#finishMessage(frame, start, totalBytes);
     } else {
       this.bytes = frame.bytes;
       this.start = start;
@@ -95,35 +95,35 @@ export class MessageAssembler {
 
   /** Releases a complete message, so that its input does not stay in memory until the next one. */
   release(): void {
-    this.bytes = EMPTY;
+    this.bytes = EMPTY_BUFFER;
   }
 
   /** Forgets the fragments of an unfinished message. */
   clear(): void {
     this.#reset();
-    this.bytes = EMPTY;
+    this.bytes = EMPTY_BUFFER;
     this.start = 0;
     this.end = 0;
   }
 
-  #begin(firstBytes: number): void {
+  #beginMessage(firstBytes: number): void {
     this.isPartial = true;
-    const bytes = Math.min(this.#sizeHint(), this.#maxMessageBytes);
-    if (bytes > firstBytes) this.#useCopyBuffer(Buffer.allocUnsafeSlow(bytes));
+    const expectedBytes = Math.min(this.#sizeHint(), this.#maxMessageBytes);
+    if (expectedBytes > firstBytes) this.#useCopyBuffer(Buffer.allocUnsafeSlow(expectedBytes));
   }
 
   #storeFragment(frame: Frame, start: number): void {
     const { bytes, end } = frame;
-    const size = end - start;
+    const fragmentBytes = end - start;
     const freeBytes = this.#copyBuffer.length - this.#filledBytes;
-    if (freeBytes === 0 && isWorthKeeping(frame, size)) {
+    if (freeBytes === 0 && isWorthKeeping(frame, fragmentBytes)) {
       this.#closeCopyBuffer();
       return this.#keepView(bytes.subarray(start, end));
     }
     if (freeBytes > 0) this.#filledBytes += bytes.copy(this.#copyBuffer, this.#filledBytes, start, end);
-    if (size <= freeBytes) return;
+    if (fragmentBytes <= freeBytes) return;
     this.#closeCopyBuffer();
-    this.#useCopyBuffer(this.#nextCopyBuffer(size - freeBytes, this.#receivedBytes + size));
+    this.#useCopyBuffer(this.#nextCopyBuffer(fragmentBytes - freeBytes, this.#receivedBytes + fragmentBytes));
     this.#filledBytes = bytes.copy(this.#copyBuffer, 0, start + freeBytes, end);
   }
 
@@ -142,22 +142,24 @@ export class MessageAssembler {
   }
 
   #keepView(view: Buffer): void {
-    const last = this.#fragments[this.#fragments.length - 1];
-    if (last?.buffer !== view.buffer) this.#heldBytes += view.buffer.byteLength;
+    const lastFragment = this.#fragments[this.#fragments.length - 1];
+    if (lastFragment?.buffer !== view.buffer) this.#heldBytes += view.buffer.byteLength;
     this.#fragments.push(view);
   }
 
-  #finish(frame: Frame, start: number, total: number): void {
+  #finishMessage(frame: Frame, start: number, total: number): void {
     if (this.#fragments.length === 0 && this.#blocks === undefined && this.#copyBuffer.length >= total) {
       frame.bytes.copy(this.#copyBuffer, this.#filledBytes, start, frame.end);
-      const isTight = this.#copyBuffer.length - total <= total >> 3;
+      const isTightFit = this.#copyBuffer.length - total <= total >> 3;
       // The unused end is uninitialized memory, which the application could read through the
       // `buffer` of a decoded value.
-      this.bytes = isTight ? this.#copyBuffer.fill(0, total) : join([this.#copyBuffer.subarray(0, total)], total);
+      this.bytes = isTightFit
+        ? this.#copyBuffer.fill(0, total)
+        : joinFragments([this.#copyBuffer.subarray(0, total)], total);
     } else {
       this.#closeCopyBuffer();
       this.#fragments.push(frame.bytes.subarray(start, frame.end));
-      this.bytes = join(this.#fragments, total);
+      this.bytes = joinFragments(this.#fragments, total);
     }
     this.start = 0;
     this.end = total;
@@ -171,10 +173,12 @@ export class MessageAssembler {
 
   /** Ends the use of the current copy buffer, and appends its contents to the list of fragments. */
   #closeCopyBuffer(): void {
-    const memory = this.#copyBuffer;
+    const copyBuffer = this.#copyBuffer;
     if (this.#filledBytes > 0)
-      this.#fragments.push(this.#filledBytes === memory.length ? memory : memory.subarray(0, this.#filledBytes));
-    this.#copyBuffer = EMPTY;
+      this.#fragments.push(
+        this.#filledBytes === copyBuffer.length ? copyBuffer : copyBuffer.subarray(0, this.#filledBytes),
+      );
+    this.#copyBuffer = EMPTY_BUFFER;
     this.#filledBytes = 0;
   }
 
@@ -185,7 +189,7 @@ export class MessageAssembler {
     this.#blocks = undefined;
     this.#receivedBytes = 0;
     this.#heldBytes = 0;
-    this.#copyBuffer = EMPTY;
+    this.#copyBuffer = EMPTY_BUFFER;
     this.#filledBytes = 0;
   }
 }
@@ -194,13 +198,13 @@ export class MessageAssembler {
  * Concatenates fragments into a new buffer. Unlike `Buffer.concat`, this never allocates from the
  * shared buffer pool of Node.js, whose memory the application could not transfer to a thread.
  */
-function join(fragments: readonly Buffer[], total: number): Buffer {
-  const joined = Buffer.allocUnsafeSlow(total);
-  let position = 0;
-  for (const fragment of fragments) position += fragment.copy(joined, position);
+function joinFragments(fragments: readonly Buffer[], total: number): Buffer {
+  const joinedBuffer = Buffer.allocUnsafeSlow(total);
+  let writeOffset = 0;
+  for (const fragment of fragments) writeOffset += fragment.copy(joinedBuffer, writeOffset);
   // A fragment is empty if the application has detached its buffer. Zero the resulting gap, so that
   // no uninitialized memory is exposed.
-  return position === total ? joined : joined.fill(0, position);
+  return writeOffset === total ? joinedBuffer : joinedBuffer.fill(0, writeOffset);
 }
 
 function unknownSize(): number {
@@ -216,7 +220,7 @@ function isWorthKeeping(frame: Frame, size: number): boolean {
   return size >= MIN_PIECE_BYTES && !frame.isBorrowed && size * MAX_CHUNK_PER_FRAGMENT >= frame.bytes.buffer.byteLength;
 }
 
-const EMPTY = Buffer.alloc(0);
+const EMPTY_BUFFER = Buffer.alloc(0);
 
 /**
  * A fragment is kept as a view only if its chunk is at most this many times as large. That is the

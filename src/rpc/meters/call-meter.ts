@@ -11,23 +11,23 @@ import type { Connection } from '../../base/interfaces/transport.ts';
  */
 export class CallMeter {
   readonly connections: ConnectionMeter = new ConnectionMeter();
-  readonly #destinations = new Map<string, MethodMeters>();
-  #users = 0;
+  readonly #metersByDestination = new Map<string, MethodMeters>();
+  #userCount = 0;
   #timer: ScheduledTask | undefined;
-  #turnOff: (() => void) | undefined;
+  #turnOffCallback: (() => void) | undefined;
 
   /** Whether calls are currently being counted. */
   get isOn(): boolean {
-    return this.#users > 0;
+    return this.#userCount > 0;
   }
 
   /** Counts calls until the returned function is called. */
   turnOn(): () => void {
-    let isUsed = true;
-    this.#users++;
+    let isInUse = true;
+    this.#userCount++;
     return () => {
-      if (isUsed) this.#users--;
-      isUsed = false;
+      if (isInUse) this.#userCount--;
+      isInUse = false;
     };
   }
 
@@ -37,12 +37,12 @@ export class CallMeter {
    */
   turnOnFor(ms: number, clock: Clock): void {
     this.#timer?.cancel();
-    this.#turnOff ??= this.turnOn();
-    const end = (): void => {
-      this.#turnOff?.();
-      this.#turnOff = undefined;
+    this.#turnOffCallback ??= this.turnOn();
+    const endMetering = (): void => {
+      this.#turnOffCallback?.();
+      this.#turnOffCallback = undefined;
     };
-    this.#timer = clock.schedule(ms, end, { unref: true });
+    this.#timer = clock.schedule(ms, endMetering, { unref: true });
   }
 
   /**
@@ -51,7 +51,7 @@ export class CallMeter {
    * receives.
    */
   to(destination = ''): MethodMeters {
-    return entryOf(this.#destinations, destination, () => new MethodMeters());
+    return entryOf(this.#metersByDestination, destination, () => new MethodMeters());
   }
 
   /**
@@ -67,7 +67,7 @@ export class CallMeter {
 
   /** Returns the meter of every destination and method that has been counted. */
   entries(): readonly MeterEntry[] {
-    return [...this.#destinations].flatMap(([destination, { methods }]) =>
+    return [...this.#metersByDestination].flatMap(([destination, { methods }]) =>
       [...methods].map(([method, meter]) => ({ destination, method, meter })),
     );
   }
@@ -95,13 +95,13 @@ export class MethodMeters {
  * exhaust memory.
  */
 export function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
-  const key = entries.size < MAX_NAMES || entries.has(name) ? name : OVERFLOW_NAME;
+  const key = entries.size < MAX_METERED_NAMES || entries.has(name) ? name : OVERFLOW_NAME;
   const entry = entries.get(key) ?? create();
   entries.set(key, entry);
   return entry;
 }
 
-const MAX_NAMES = 1_000;
+const MAX_METERED_NAMES = 1_000;
 const OVERFLOW_NAME = '_OTHER';
 
 /** The calls of one method: how many there are, how they ended, and how long they took. */
@@ -119,7 +119,7 @@ export class MethodMeter {
    */
   refusedAsNotOwner = 0;
   /** The duration histograms, indexed by the number of the error code. Index 0 is for success. */
-  readonly #durations: (Durations | undefined)[] = [];
+  readonly #durationsByCode: (Durations | undefined)[] = [];
 
   begin(): void {
     this.active++;
@@ -129,20 +129,20 @@ export class MethodMeter {
     this.active--;
     if (error?.notTaken === true && error.code === 'RESOURCE_EXHAUSTED') this.refusedAsFull++;
     if (error?.notTaken === true && error.metadata?.[KEY_HASH_KEY] !== undefined) this.refusedAsNotOwner++;
-    const code = error === undefined ? 0 : ERROR_CODES[error.code];
-    const durations = this.#durations[code] ?? new Durations();
-    this.#durations[code] = durations;
+    const statusCode = error === undefined ? 0 : ERROR_CODES[error.code];
+    const durations = this.#durationsByCode[statusCode] ?? new Durations();
+    this.#durationsByCode[statusCode] = durations;
     durations.record(durationMs);
   }
 
   /** Returns a histogram of call durations for each status with which calls have ended. */
   outcomes(): ReadonlyMap<CallStatus, Durations> {
-    const outcomes = new Map<CallStatus, Durations>();
-    for (const [name, code] of STATUSES) {
-      const durations = this.#durations[code];
-      if (durations !== undefined) outcomes.set(name, durations);
+    const durationsByStatus = new Map<CallStatus, Durations>();
+    for (const [name, statusCode] of STATUS_CODE_PAIRS) {
+      const durations = this.#durationsByCode[statusCode];
+      if (durations !== undefined) durationsByStatus.set(name, durations);
     }
-    return outcomes;
+    return durationsByStatus;
   }
 }
 
@@ -185,7 +185,7 @@ export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
   'DATA_LOSS',
 ]);
 
-const STATUSES = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readonly [CallStatus, number])[];
+const STATUS_CODE_PAIRS = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readonly [CallStatus, number])[];
 
 /**
  * One bucket of a duration histogram: the calls that took at most `upToMs`, and longer than the
@@ -207,15 +207,16 @@ export class Durations {
   sumMs = 0;
   /**
    * The count of each bucket. A duration belongs to the first bucket whose bound in
-   * {@link BOUNDS_MS} is at least that long. One extra bucket holds durations above all bounds.
+   * {@link BUCKET_BOUNDS_MS} is at least that long. One extra bucket holds durations above all
+   * bounds.
    */
-  readonly #counts = new Float64Array(BOUNDS_MS.length + 1);
-  readonly #sumsMs = new Float64Array(BOUNDS_MS.length + 1);
+  readonly #bucketCounts = new Float64Array(BUCKET_BOUNDS_MS.length + 1);
+  readonly #bucketSumsMs = new Float64Array(BUCKET_BOUNDS_MS.length + 1);
 
   record(ms: number): void {
     const bucketIndex = bucketIndexOf(ms);
-    this.#counts[bucketIndex] = (this.#counts[bucketIndex] as number) + 1;
-    this.#sumsMs[bucketIndex] = (this.#sumsMs[bucketIndex] as number) + ms;
+    this.#bucketCounts[bucketIndex] = (this.#bucketCounts[bucketIndex] as number) + 1;
+    this.#bucketSumsMs[bucketIndex] = (this.#bucketSumsMs[bucketIndex] as number) + ms;
     this.count++;
     this.sumMs += ms;
   }
@@ -225,11 +226,17 @@ export class Durations {
    * are reported with a bound of one hour.
    */
   buckets(): readonly DurationBucket[] {
-    const lastBoundMs = BOUNDS_MS.at(-1) as number;
-    return [...this.#counts].flatMap((count, bucketIndex) =>
+    const lastBoundMs = BUCKET_BOUNDS_MS.at(-1) as number;
+    return [...this.#bucketCounts].flatMap((count, bucketIndex) =>
       count === 0
         ? []
-        : [{ upToMs: BOUNDS_MS[bucketIndex] ?? lastBoundMs, count, sumMs: this.#sumsMs[bucketIndex] as number }],
+        : [
+            {
+              upToMs: BUCKET_BOUNDS_MS[bucketIndex] ?? lastBoundMs,
+              count,
+              sumMs: this.#bucketSumsMs[bucketIndex] as number,
+            },
+          ],
     );
   }
 
@@ -238,10 +245,11 @@ export class Durations {
    * a bucket.
    */
   countUpTo(ms: number): number {
-    const end = bucketIndexOf(ms);
-    let sum = 0;
-    for (let bucketIndex = 0; bucketIndex <= end; bucketIndex++) sum += this.#counts[bucketIndex] as number;
-    return sum;
+    const lastBucketIndex = bucketIndexOf(ms);
+    let totalCount = 0;
+    for (let bucketIndex = 0; bucketIndex <= lastBucketIndex; bucketIndex++)
+      totalCount += this.#bucketCounts[bucketIndex] as number;
+    return totalCount;
   }
 }
 
@@ -250,7 +258,7 @@ export class Durations {
  * fewer between ten minutes and an hour. They include the bounds that OpenTelemetry recommends for
  * call durations.
  */
-const BOUNDS_MS = Float64Array.from([
+const BUCKET_BOUNDS_MS = Float64Array.from([
   ...[1, 10, 100, 1_000, 10_000, 100_000, 1_000_000].flatMap((scale) =>
     [1, 1.25, 1.6, 2, 2.5, 3.2, 4, 5, 6.3, 7.5].map((step) => (step * scale) / 100),
   ),
@@ -259,25 +267,25 @@ const BOUNDS_MS = Float64Array.from([
 
 /** Whether `ms` is one of the bounds that a {@link DurationBucket} can have as its `upToMs`. */
 export function isBucketBound(ms: number): boolean {
-  return BOUNDS_MS[bucketIndexOf(ms)] === ms;
+  return BUCKET_BOUNDS_MS[bucketIndexOf(ms)] === ms;
 }
 
 function bucketIndexOf(ms: number): number {
-  FLOAT[0] = ms;
+  FLOAT_SCRATCH[0] = ms;
   // Index a lookup table with the sign, the exponent and the highest five mantissa bits of the
   // float. Each table entry covers a range of about 3 %, which contains at most one bucket bound,
   // so one comparison then finds the exact bucket.
-  const first = FIRST_BUCKET_INDEXES[(BITS[0] as number) >>> 18] as number;
-  return ms > (BOUNDS_MS[first] as number) ? first + 1 : first;
+  const firstBucketIndex = FIRST_BUCKET_INDEXES[(FLOAT_SCRATCH_BITS[0] as number) >>> 18] as number;
+  return ms > (BUCKET_BOUNDS_MS[firstBucketIndex] as number) ? firstBucketIndex + 1 : firstBucketIndex;
 }
 
-const FLOAT = new Float32Array(1);
-const BITS = new Uint32Array(FLOAT.buffer);
+const FLOAT_SCRATCH = new Float32Array(1);
+const FLOAT_SCRATCH_BITS = new Uint32Array(FLOAT_SCRATCH.buffer);
 const FIRST_BUCKET_INDEXES = Uint8Array.from({ length: 2 ** 14 }, (_, highBits) => {
-  BITS[0] = highBits << 18;
-  const lowest = FLOAT[0] as number;
-  const bucketIndex = BOUNDS_MS.findIndex((bound) => bound >= lowest);
-  return bucketIndex === -1 ? BOUNDS_MS.length : bucketIndex;
+  FLOAT_SCRATCH_BITS[0] = highBits << 18;
+  const lowestMs = FLOAT_SCRATCH[0] as number;
+  const bucketIndex = BUCKET_BOUNDS_MS.findIndex((bound) => bound >= lowestMs);
+  return bucketIndex === -1 ? BUCKET_BOUNDS_MS.length : bucketIndex;
 });
 
 /** The number of bytes sent and received over connections. */
@@ -303,17 +311,17 @@ export class ConnectionMeter implements Traffic {
   opened({ protocol = 'other' }: Connection): () => void {
     const transport = protocol === 'tls' ? 'tcp' : protocol;
     this.ended('OK');
-    add(this.open, transport, 1);
-    return () => add(this.open, transport, -1);
+    addToCount(this.open, transport, 1);
+    return () => addToCount(this.open, transport, -1);
   }
 
   /** Records the result of an attempt to open a connection. */
   ended(status: CallStatus): void {
-    add(this.attempts, status, 1);
+    addToCount(this.attempts, status, 1);
   }
 }
 
-function add<K>(counts: Map<K, number>, key: K, change: number): void {
+function addToCount<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 

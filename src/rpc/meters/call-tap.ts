@@ -37,7 +37,7 @@ export interface TapPage {
  * reader tracks its own position in the log, so a slow reader costs the server nothing.
  */
 export class CallTap {
-  #calls: TappedCall[] = [];
+  #tappedCalls: TappedCall[] = [];
   /** The position of `#calls[0]` in the sequence of all calls recorded so far. */
   #firstPosition = 0;
   #timer: ScheduledTask | undefined;
@@ -47,33 +47,37 @@ export class CallTap {
   }
 
   record(call: TappedCall): void {
-    if (this.isOn && this.#calls.push(call) > 2 * KEPT_CALLS) this.#dropOldest(KEPT_CALLS);
+    if (this.isOn && this.#tappedCalls.push(call) > 2 * MAX_KEPT_CALLS) this.#dropOldest(MAX_KEPT_CALLS);
   }
 
   read({ position, method, failedOnly }: TapQuery, clock: Clock): TapPage {
     this.#timer?.cancel();
     this.#timer = clock.schedule(RECORDING_MS, () => this.#turnOff(), { unref: true });
-    const next = this.#firstPosition + this.#calls.length;
-    const start = (position >= 0 ? position : next) - this.#firstPosition;
-    const wanted = this.#calls
-      .slice(Math.max(0, start))
+    const nextPosition = this.#firstPosition + this.#tappedCalls.length;
+    const startIndex = (position >= 0 ? position : nextPosition) - this.#firstPosition;
+    const matchingCalls = this.#tappedCalls
+      .slice(Math.max(0, startIndex))
       .filter((call) => call.method.includes(method) && (!failedOnly || isFailure(call.code)));
-    const calls = wanted.slice(-MAX_CALLS_PER_PAGE);
-    return { calls, skipped: Math.max(0, -start) + wanted.length - calls.length, next };
+    const pageCalls = matchingCalls.slice(-MAX_CALLS_PER_PAGE);
+    return {
+      calls: pageCalls,
+      skipped: Math.max(0, -startIndex) + matchingCalls.length - pageCalls.length,
+      next: nextPosition,
+    };
   }
 
   #turnOff(): void {
     this.#timer = undefined;
-    this.#dropOldest(this.#calls.length);
+    this.#dropOldest(this.#tappedCalls.length);
   }
 
   #dropOldest(count: number): void {
-    this.#calls = this.#calls.slice(count);
+    this.#tappedCalls = this.#tappedCalls.slice(count);
     this.#firstPosition += count;
   }
 }
 
 /** How long the tap keeps recording after the last `read`. */
 const RECORDING_MS = 30_000;
-const KEPT_CALLS = 10_000;
+const MAX_KEPT_CALLS = 10_000;
 const MAX_CALLS_PER_PAGE = 500;

@@ -17,14 +17,14 @@ export class ModelUsage {
   }
 
   recordRun(server: string, outcome: RunOutcome): void {
-    const outcomes = entryOf(this.runs, server, () => new Map<RunOutcome, number>());
-    outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
+    const countByOutcome = entryOf(this.runs, server, () => new Map<RunOutcome, number>());
+    countByOutcome.set(outcome, (countByOutcome.get(outcome) ?? 0) + 1);
   }
 
   recordTokens(keyName: string, { input, output }: TokenCounts): void {
-    const sums = entryOf(this.tokens, keyName, () => ({ input: 0, output: 0 }));
-    sums.input += input;
-    sums.output += output;
+    const tokenTotals = entryOf(this.tokens, keyName, () => ({ input: 0, output: 0 }));
+    tokenTotals.input += input;
+    tokenTotals.output += output;
   }
 
   /** Returns the numbers of requests and runs, summed over all statuses and servers. */

@@ -17,27 +17,27 @@ export interface Demand {
  */
 export class OutsideDemand {
   readonly #clock: Clock;
-  readonly #reports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
+  readonly #demandReports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
   get callerCount(): number {
-    return this.#reports.size;
+    return this.#demandReports.size;
   }
 
   add(caller: object): void {
-    this.#reports.set(caller, { demand: [], atMs: 0 });
+    this.#demandReports.set(caller, { demand: [], atMs: 0 });
   }
 
   /** Replaces a caller's report. Does nothing if the caller has already been deleted. */
   report(caller: object, demand: readonly Demand[]): void {
-    if (this.#reports.has(caller)) this.#reports.set(caller, { demand, atMs: this.#clock.now() });
+    if (this.#demandReports.has(caller)) this.#demandReports.set(caller, { demand, atMs: this.#clock.now() });
   }
 
   delete(caller: object): void {
-    this.#reports.delete(caller);
+    this.#demandReports.delete(caller);
   }
 
   /**
@@ -47,31 +47,31 @@ export class OutsideDemand {
    */
   totals(): readonly Demand[] {
     const now = this.#clock.now();
-    const rows = [...this.#reports.values()].flatMap(({ demand, atMs }) =>
-      now - atMs > REPORT_EXPIRY_MS ? demand.map(({ name }) => emptyRow(name)) : demand,
+    const demandRows = [...this.#demandReports.values()].flatMap(({ demand, atMs }) =>
+      now - atMs > REPORT_EXPIRY_MS ? demand.map(({ name }) => emptyDemand(name)) : demand,
     );
-    const totals = new Map<string, Demand>();
-    for (const row of [...rows.filter(hasCalls), ...rows.filter((each) => !hasCalls(each))])
-      if (totals.size < MAX_SERVICES || totals.has(row.name))
-        totals.set(row.name, addDemand(totals.get(row.name) ?? emptyRow(row.name), row));
-    return [...totals.values()];
+    const demandByService = new Map<string, Demand>();
+    for (const row of [...demandRows.filter(hasCalls), ...demandRows.filter((each) => !hasCalls(each))])
+      if (demandByService.size < MAX_SERVICES || demandByService.has(row.name))
+        demandByService.set(row.name, addDemand(demandByService.get(row.name) ?? emptyDemand(row.name), row));
+    return [...demandByService.values()];
   }
 }
 
 /** Returns the combined demand of two reports for the same service. */
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
-  const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_EJECTED_WORKERS);
+  const avoidedWorkers = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_EJECTED_WORKERS);
   return {
     name: a.name,
     waiting: a.waiting + b.waiting,
     running: a.running + b.running,
     longestWaitMs,
-    ...(avoided.length > 0 && { avoided }),
+    ...(avoidedWorkers.length > 0 && { avoided: avoidedWorkers }),
   };
 }
 
-function emptyRow(name: string): Demand {
+function emptyDemand(name: string): Demand {
   return { name, waiting: 0, running: 0, longestWaitMs: 0 };
 }
 

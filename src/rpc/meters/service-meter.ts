@@ -59,19 +59,24 @@ export class ServiceMeters {
    * includes the calls of outside callers, and omits the library's own `rpcnet.*` services.
    */
   demand(): readonly Demand[] {
-    const rows = new Map<string, Demand>();
-    const add = (row: Demand): void => {
-      const known = rows.get(row.name) ?? { name: row.name, waiting: 0, running: 0, longestWaitMs: 0 };
-      rows.set(row.name, addDemand(known, row));
+    const demandByService = new Map<string, Demand>();
+    const addRow = (row: Demand): void => {
+      const existingDemand = demandByService.get(row.name) ?? {
+        name: row.name,
+        waiting: 0,
+        running: 0,
+        longestWaitMs: 0,
+      };
+      demandByService.set(row.name, addDemand(existingDemand, row));
     };
     for (const [name, meter] of this.byName)
-      add({ name, waiting: meter.waiting, running: 0, longestWaitMs: Math.round(meter.longestWaitMs) });
-    for (const read of this.callers)
-      for (const { name, count } of read()) add({ name, waiting: 0, running: count, longestWaitMs: 0 });
-    for (const read of this.ejected)
-      for (const row of read()) add({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
-    for (const row of this.outside.totals()) add(row);
-    return [...rows.values()].filter(({ name }) => !name.startsWith('rpcnet.'));
+      addRow({ name, waiting: meter.waiting, running: 0, longestWaitMs: Math.round(meter.longestWaitMs) });
+    for (const readDemand of this.callers)
+      for (const { name, count } of readDemand()) addRow({ name, waiting: 0, running: count, longestWaitMs: 0 });
+    for (const readEjected of this.ejected)
+      for (const row of readEjected()) addRow({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
+    for (const row of this.outside.totals()) addRow(row);
+    return [...demandByService.values()].filter(({ name }) => !name.startsWith('rpcnet.'));
   }
 
   of(name: string): ServiceMeter {
@@ -127,7 +132,7 @@ export class ServiceMeter {
   readonly clientFirstItems: FirstItems;
   /** A histogram of how long calls waited in the queue, recorded when they leave it. */
   readonly waits: Durations = new Durations();
-  readonly #waiting = new Set<{ readonly since: number }>();
+  readonly #activeWaits = new Set<{ readonly since: number }>();
   readonly #clock: Clock;
 
   constructor(clock: Clock) {
@@ -137,15 +142,15 @@ export class ServiceMeter {
   }
 
   get waiting(): number {
-    return this.#waiting.size;
+    return this.#activeWaits.size;
   }
 
   /** How long the oldest waiting call has been without a worker, or 0 if no call is waiting. */
   get longestWaitMs(): number {
     const now = this.#clock.now();
-    let oldest = now;
-    for (const { since } of this.#waiting) oldest = Math.min(oldest, since);
-    return now - oldest;
+    let oldestWaitStart = now;
+    for (const { since } of this.#activeWaits) oldestWaitStart = Math.min(oldestWaitStart, since);
+    return now - oldestWaitStart;
   }
 
   /**
@@ -154,10 +159,10 @@ export class ServiceMeter {
    */
   beginWait(since?: number): () => void {
     const enteredAt = this.#clock.now();
-    const wait = { since: since ?? enteredAt };
-    this.#waiting.add(wait);
+    const waitEntry = { since: since ?? enteredAt };
+    this.#activeWaits.add(waitEntry);
     return () => {
-      this.#waiting.delete(wait);
+      this.#activeWaits.delete(waitEntry);
       this.waits.record(this.#clock.now() - enteredAt);
     };
   }
@@ -179,9 +184,9 @@ export class FirstItems {
 
   /** Records that the first item has just arrived for a stream that began at `startedAt`. */
   record(startedAt: number): void {
-    const at = this.#clock.now();
-    this.#recentSamples[this.all.count % MAX_RECENT] = { at, ms: at - startedAt };
-    this.all.record(at - startedAt);
+    const recordedAt = this.#clock.now();
+    this.#recentSamples[this.all.count % MAX_RECENT] = { at: recordedAt, ms: recordedAt - startedAt };
+    this.all.record(recordedAt - startedAt);
   }
 
   /**
@@ -190,10 +195,10 @@ export class FirstItems {
    */
   recentMs(): readonly number[] {
     const now = this.#clock.now();
-    return this.#recentSamples.filter(({ at }) => now - at <= RECENT_MS).map(({ ms }) => ms);
+    return this.#recentSamples.filter(({ at }) => now - at <= RECENT_WINDOW_MS).map(({ ms }) => ms);
   }
 }
 
 /** The number of recent samples that {@link FirstItems} keeps. */
 export const MAX_RECENT = 100;
-const RECENT_MS = 300_000;
+const RECENT_WINDOW_MS = 300_000;

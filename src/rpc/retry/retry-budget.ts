@@ -15,7 +15,7 @@ export interface RetryBudgetOptions {
  */
 export class RetryBudget {
   readonly #callsPerRetry: number;
-  readonly #reserve: number;
+  readonly #reserveRetries: number;
   /**
    * A ring buffer with the counts of calls and retries in each of the last ten seconds. The index
    * of a second is its number modulo 10.
@@ -28,7 +28,7 @@ export class RetryBudget {
 
   constructor({ callsPerRetry = 5, reserve = 100 }: RetryBudgetOptions = {}) {
     this.#callsPerRetry = callsPerRetry;
-    this.#reserve = reserve;
+    this.#reserveRetries = reserve;
   }
 
   /**
@@ -51,17 +51,18 @@ export class RetryBudget {
 
   /** Returns how many more retries the budget allows now. */
   left(now: number): number {
-    const current = this.#bucketAt(now);
-    const recent = this.#buckets.filter(({ second }) => second > current.second - WINDOW_SECONDS);
-    const allowed = this.#reserve + recent.reduce((sum, { calls }) => sum + calls, 0) / this.#callsPerRetry;
-    return Math.max(0, Math.floor(allowed - recent.reduce((sum, { retries }) => sum + retries, 0)));
+    const currentBucket = this.#bucketAt(now);
+    const recentBuckets = this.#buckets.filter(({ second }) => second > currentBucket.second - WINDOW_SECONDS);
+    const allowedRetries =
+      this.#reserveRetries + recentBuckets.reduce((sum, { calls }) => sum + calls, 0) / this.#callsPerRetry;
+    return Math.max(0, Math.floor(allowedRetries - recentBuckets.reduce((sum, { retries }) => sum + retries, 0)));
   }
 
   #bucketAt(now: number): SecondBucket {
     const second = Math.floor(now / 1000);
-    const slot = this.#buckets[second % WINDOW_SECONDS] as SecondBucket;
-    if (slot.second !== second) Object.assign(slot, { second, calls: 0, retries: 0 });
-    return slot;
+    const bucket = this.#buckets[second % WINDOW_SECONDS] as SecondBucket;
+    if (bucket.second !== second) Object.assign(bucket, { second, calls: 0, retries: 0 });
+    return bucket;
   }
 }
 

@@ -126,7 +126,7 @@ export interface BrokenCall {
  */
 export class RetryPolicy {
   readonly rules: RetryRules;
-  readonly #failedBefore: ReadonlyMap<string, true> | undefined;
+  readonly #earlierFailedWorkers: ReadonlyMap<string, true> | undefined;
   #failedWorkers: Map<string, true> | undefined;
   #incompatibleWorkers: Set<string> | undefined;
   /** The error from the last worker that could not decode the request. */
@@ -136,7 +136,7 @@ export class RetryPolicy {
   #isOver = false;
   #hasCrashedTwice = false;
   #countedAttempts = 0;
-  #runs = 0;
+  #runCount = 0;
   #crashedAt: number | undefined;
   #attemptedAt = Number.NEGATIVE_INFINITY;
   #lastFailure: Failure | undefined;
@@ -150,14 +150,14 @@ export class RetryPolicy {
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
     if (failedBefore?.length)
-      this.#failedBefore = new Map(failedBefore.slice(-MAX_FAILED_WORKERS).map((nodeId) => [nodeId, true]));
+      this.#earlierFailedWorkers = new Map(failedBefore.slice(-MAX_FAILED_WORKERS).map((nodeId) => [nodeId, true]));
   }
 
   /**
    * The node ids of the workers that have failed this call, and that later attempts should avoid.
    */
   get failedWorkers(): ReadonlyMap<string, true> | undefined {
-    return this.#failedWorkers ?? this.#failedBefore;
+    return this.#failedWorkers ?? this.#earlierFailedWorkers;
   }
 
   /**
@@ -203,23 +203,23 @@ export class RetryPolicy {
 
   /** The number of attempts that are running or have run at a worker, not counting refused ones. */
   get runs(): number {
-    return this.#runs;
+    return this.#runCount;
   }
 
   /** Whether `maxRuns` allows one more worker to run the call. */
   get hasRunsLeft(): boolean {
-    return this.#runs < this.rules.maxRuns;
+    return this.#runCount < this.rules.maxRuns;
   }
 
   /** Whether a handler may have received an attempt. */
   get wasAccepted(): boolean {
-    return this.#runs > 0;
+    return this.#runCount > 0;
   }
 
   /** Records that an attempt begins. */
   attempted(now: number): void {
     this.#attemptedAt = now;
-    this.#runs++;
+    this.#runCount++;
   }
 
   /** Records that a call begins, which is either the first call or a resumption of a stream. */
@@ -246,7 +246,7 @@ export class RetryPolicy {
     this.#lastFailure = failure;
     this.#isResumed ||= kind === 'shutdown';
     if (this.rules.avoidsAfter(failure)) this.#addFailedWorker(nodeId);
-    if (error.notTaken) this.#runs--;
+    if (error.notTaken) this.#runCount--;
     if (kind === 'incompatible') this.exclude(nodeId);
     if (kind === 'incompatible' && error.code === 'INVALID_ARGUMENT') this.#decodeError = error;
     this.#hasCrashedTwice ||= hasCrashed && this.#hasRecentCrash(now);
@@ -382,7 +382,7 @@ export class RetryPolicy {
     if (facts.alternatives === 'otherWorker') return 0;
     if (error.retryAfterMs !== undefined && !this.rules.isRelayed)
       return this.#backOff({ error, hasCrashed: false }, facts);
-    if (!facts.isStuck()) return cappedRetryAfterMs(error) ?? backoffMs(1, BACKOFF, facts.random);
+    if (!facts.isStuck()) return cappedRetryAfterMs(error) ?? backoffMs(1, RETRY_BACKOFF, facts.random);
     this.giveUp();
     throw error;
   }
@@ -393,7 +393,7 @@ export class RetryPolicy {
     // The only remaining server has asked for a pause. Pass its error on, so that the gateway's
     // client can do the waiting.
     if (error.retryAfterMs !== undefined) throw error;
-    return backoffMs(Math.max(this.#runs, 1), BACKOFF, random);
+    return backoffMs(Math.max(this.#runCount, 1), RETRY_BACKOFF, random);
   }
 
   #backOff(
@@ -403,7 +403,7 @@ export class RetryPolicy {
     if (++this.#countedAttempts >= maxAttempts)
       throw withGiveUpReason(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
     if (!hasCrashed && !budget.tryRetry(now)) throw withGiveUpReason(error, 'too many calls are being retried');
-    return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), cappedRetryAfterMs(error) ?? 0);
+    return Math.max(backoffMs(this.#countedAttempts, RETRY_BACKOFF, random), cappedRetryAfterMs(error) ?? 0);
   }
 
   #addFailedWorker(nodeId: string): void {
@@ -465,7 +465,7 @@ const RETRYABLE_REFUSAL_CODES: ReadonlySet<ErrorCode> = new Set([
   'UNIMPLEMENTED',
   'FAILED_PRECONDITION',
 ]);
-const BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
+const RETRY_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
 /** A call makes at most five attempts, so it has to remember at most four failed workers. */
 const MAX_FAILED_WORKERS = 4;
 const MAX_FAILURES_WITHOUT_PROGRESS = 5;

@@ -66,8 +66,8 @@ class Batches<TRequest, TResponse> {
   readonly #options: Required<BatchOptions>;
   readonly #handler: BatchHandler<TRequest, TResponse>;
   /** The calls that wait for a batch, oldest first. */
-  readonly #waiting = new Set<BatchedCall<TRequest, TResponse>>();
-  #running = 0;
+  readonly #waitingCalls = new Set<BatchedCall<TRequest, TResponse>>();
+  #runningBatchCount = 0;
   #timer: ScheduledTask | undefined;
 
   constructor(options: Required<BatchOptions>, handler: BatchHandler<TRequest, TResponse>) {
@@ -80,7 +80,7 @@ class Batches<TRequest, TResponse> {
     if (signal.aborted) return Promise.reject(signal.reason);
     const response = new Deferred<TResponse>();
     const removeAbortListener = onAbort(signal, () => {
-      this.#waiting.delete(call);
+      this.#waitingCalls.delete(call);
       response.reject(signal.reason);
     });
     const call = {
@@ -90,8 +90,8 @@ class Batches<TRequest, TResponse> {
       removeAbortListener,
       dueAt: clock.now() + this.#options.maxWaitMs,
     };
-    this.#waiting.add(call);
-    this.#advance(clock);
+    this.#waitingCalls.add(call);
+    this.#startDueBatches(clock);
     return response.promise;
   }
 
@@ -100,20 +100,21 @@ class Batches<TRequest, TResponse> {
    * oldest call has waited for `maxWaitMs` by the time `now`. Otherwise a timer is set for the end
    * of that wait.
    */
-  #advance(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
+  #startDueBatches(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
     const { maxItems, concurrency } = this.#options;
-    while (this.#running < concurrency) {
-      const [oldest] = this.#waiting;
-      if (oldest === undefined) return;
-      if (this.#waiting.size < maxItems && oldest.dueAt > now) return this.#scheduleAdvance(oldest.dueAt, clock);
-      void this.#run(this.#takeBatch(), clock);
+    while (this.#runningBatchCount < concurrency) {
+      const [oldestCall] = this.#waitingCalls;
+      if (oldestCall === undefined) return;
+      if (this.#waitingCalls.size < maxItems && oldestCall.dueAt > now)
+        return this.#scheduleAdvance(oldestCall.dueAt, clock);
+      void this.#runBatch(this.#takeBatch(), clock);
     }
   }
 
   #scheduleAdvance(dueAt: number, clock: Clock): void {
     this.#timer ??= clock.schedule(Math.max(0, dueAt - clock.now()), () => {
       this.#timer = undefined;
-      this.#advance(clock, dueAt);
+      this.#startDueBatches(clock, dueAt);
     });
   }
 
@@ -121,8 +122,8 @@ class Batches<TRequest, TResponse> {
     this.#timer?.cancel();
     this.#timer = undefined;
     const batch: BatchedCall<TRequest, TResponse>[] = [];
-    for (const call of this.#waiting) {
-      this.#waiting.delete(call);
+    for (const call of this.#waitingCalls) {
+      this.#waitingCalls.delete(call);
       call.removeAbortListener();
       if (batch.push(call) === this.#options.maxItems) break;
     }
@@ -133,23 +134,23 @@ class Batches<TRequest, TResponse> {
    * Runs one batch until it ends or is abandoned as stuck, and then lets the next batch start.
    * Never rejects.
    */
-  async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
-    this.#running++;
-    const abandoned = new Deferred<void>();
+  async #runBatch(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
+    this.#runningBatchCount++;
+    const batchAbandoned = new Deferred<void>();
     const stopWatching = whenAbandoned(batch, clock, () => {
-      logStuck(batch);
+      logStuckBatch(batch);
       // Rejecting the responses ends the calls' handlers, which frees their slots on the server.
       for (const { response, context } of batch) response.reject(context.signal.reason);
-      abandoned.resolve();
+      batchAbandoned.resolve();
     });
-    await Promise.race([this.#respond(batch), abandoned.promise]);
+    await Promise.race([this.#respond(batch), batchAbandoned.promise]);
     stopWatching();
     // The next batch may block the event loop, so it starts only after pending I/O has been
     // processed. That lets this batch's responses be sent, and lets calls that are still in the
     // socket join the next batch.
     clock.afterInput(() => {
-      this.#running--;
-      this.#advance(clock);
+      this.#runningBatchCount--;
+      this.#startDueBatches(clock);
     });
   }
 
@@ -175,15 +176,15 @@ class Batches<TRequest, TResponse> {
 type Batch = readonly { readonly context: CallContext }[];
 
 /**
- * Runs `task` {@link STUCK_MS} after the last call of the batch was cancelled. Returns a function
- * that stops watching the batch.
+ * Runs `task` {@link STUCK_BATCH_MS} after the last call of the batch was cancelled. Returns a
+ * function that stops watching the batch.
  */
 function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
   const signals = new Set(batch.map(({ context }) => context.signal));
   let remainingCallers = signals.size;
   let timer: ScheduledTask | undefined;
   const onCancelled = (): void => {
-    if (--remainingCallers === 0) timer = clock.schedule(STUCK_MS, task, { unref: true });
+    if (--remainingCallers === 0) timer = clock.schedule(STUCK_BATCH_MS, task, { unref: true });
   };
   const removeAbortListeners = [...signals].map((signal) =>
     signal.aborted ? onCancelled() : onAbort(signal, onCancelled),
@@ -194,15 +195,15 @@ function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void
   };
 }
 
-function logStuck(batch: Batch): void {
+function logStuckBatch(batch: Batch): void {
   // A context that an interceptor or a test has created may lack these properties.
   const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
-  const fields = { method, calls: batch.length, silentMs: STUCK_MS };
-  if (call === undefined) resolveRuntime({}).logger.error(STUCK_MESSAGE, fields);
-  else call.log.record('error', STUCK_MESSAGE, { key: method, fields: () => fields });
+  const logFields = { method, calls: batch.length, silentMs: STUCK_BATCH_MS };
+  if (call === undefined) resolveRuntime({}).logger.error(STUCK_MESSAGE, logFields);
+  else call.log.note('error', STUCK_MESSAGE, { key: method, fields: () => logFields });
 }
 
-const STUCK_MS = 10_000;
+const STUCK_BATCH_MS = 10_000;
 const STUCK_MESSAGE =
   'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
 

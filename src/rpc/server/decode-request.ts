@@ -32,11 +32,11 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
 }
 
 function checkedRequest(method: AnyMethod, request: Promise<unknown>): Promise<unknown> {
-  const checked = request.catch((error) => Promise.reject(malformedRequest(method, error)));
+  const checkedPromise = request.catch((error) => Promise.reject(malformedRequest(method, error)));
   // The call may be refused for another reason before anything awaits this promise, which must not
   // cause an unhandled rejection.
-  checked.catch(() => undefined);
-  return checked;
+  checkedPromise.catch(() => undefined);
+  return checkedPromise;
 }
 
 /**

@@ -23,9 +23,9 @@ export class HandlerContext implements CallContext {
   isTraceTrusted = true;
   readonly #call: HandlerCall;
   #lazySignal: LazySignal | undefined;
-  #closing: AbortSignal | undefined;
+  #closingSignal: AbortSignal | undefined;
   #stopWatchingClosing: (() => void) | undefined;
-  #cleanUps: (() => void)[] | undefined;
+  #cleanUpTasks: (() => void)[] | undefined;
 
   constructor(call: HandlerCall) {
     this.#call = call;
@@ -76,18 +76,18 @@ export class HandlerContext implements CallContext {
    * signal for each call.
    */
   get closing(): AbortSignal {
-    if (!this.#closing) {
+    if (!this.#closingSignal) {
       const { closing } = this.#call;
       const controller = new AbortController();
       // `AsyncResource.bind` is avoided here, because it takes 2 KB more on Node.js 20.
-      const scope = new AsyncResource('RpcSignal');
-      const abort = (): void => scope.runInAsyncScope(controller.abort, controller, closing.reason);
-      this.#closing = controller.signal;
-      if (closing.aborted) abort();
-      else this.#stopWatchingClosing = onAbort(closing, abort);
+      const asyncScope = new AsyncResource('RpcSignal');
+      const abortInScope = (): void => asyncScope.runInAsyncScope(controller.abort, controller, closing.reason);
+      this.#closingSignal = controller.signal;
+      if (closing.aborted) abortInScope();
+      else this.#stopWatchingClosing = onAbort(closing, abortInScope);
       this.releaseIfEnded();
     }
-    return this.#closing;
+    return this.#closingSignal;
   }
 
   /**
@@ -110,9 +110,10 @@ export class HandlerContext implements CallContext {
 
   setResponseMetadata(metadata: Metadata): void {
     const call = this.#call;
-    const merged = call.responseMetadata === undefined ? { ...metadata } : { ...call.responseMetadata, ...metadata };
-    checkMetadata(merged, call.owner.connection.settings.maxMetadataBytes);
-    call.responseMetadata = merged;
+    const mergedMetadata =
+      call.responseMetadata === undefined ? { ...metadata } : { ...call.responseMetadata, ...metadata };
+    checkMetadata(mergedMetadata, call.owner.connection.settings.maxMetadataBytes);
+    call.responseMetadata = mergedMetadata;
   }
 
   callOptions(extra: CallOptions = NO_OPTIONS): InheritedCallOptions {
@@ -122,14 +123,14 @@ export class HandlerContext implements CallContext {
     // Servers read the priority from the metadata, but the queue of a cluster client reads the
     // option.
     const priority = extra.priority ?? priorityOf(metadata ?? NO_METADATA);
-    const other = signalOf(extra);
+    const extraSignal = signalOf(extra);
     const options: Record<string, unknown> = {};
     if (extra !== NO_OPTIONS) Object.assign(options, extra);
     if (priority !== 0) options.priority = priority;
     if (call.method.kind !== 'unary') options.isRelaying = () => !call.isEnded;
     if (timeoutMs !== undefined) options.timeoutMs = timeoutMs;
     if (metadata !== undefined) options.metadata = metadata;
-    return addSignalGetter(options, other ? this.#combineSignal(other) : this.lazySignal);
+    return addSignalGetter(options, extraSignal ? this.#combineSignal(extraSignal) : this.lazySignal);
   }
 
   /**
@@ -138,12 +139,12 @@ export class HandlerContext implements CallContext {
    */
   #combineSignal(other: AnySignal): LazySignal {
     if (this.#call.isEnded) return this.lazySignal;
-    const combined = new LazySignal(undefined, SIGNAL_HOOKS);
+    const combinedSignal = new LazySignal(undefined, SIGNAL_HOOKS);
     // Only the listener on `other` has to be removed, because that signal may live much longer than
     // this call. The call's own signal is garbage-collected with the call.
-    followSignal(combined, this.lazySignal);
-    this.whenEnded(followSignal(combined, other));
-    return combined;
+    followSignal(combinedSignal, this.lazySignal);
+    this.whenOver(followSignal(combinedSignal, other));
+    return combinedSignal;
   }
 
   /**
@@ -168,22 +169,22 @@ export class HandlerContext implements CallContext {
   #inheritedMetadata(extra: Metadata | undefined): Metadata | undefined {
     const { metadata } = this.#call;
     if (metadata === NO_METADATA) return extra;
-    let merged: Record<string, MetadataValue> | undefined;
-    for (const [key, maxBytes] of INHERITED_KEYS) {
+    let mergedMetadata: Record<string, MetadataValue> | undefined;
+    for (const [key, maxBytes] of INHERITED_KEY_LIMITS) {
       const value = metadata[key];
       if (value === undefined || Buffer.byteLength(value) > maxBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted))
         continue;
-      merged ??= {};
-      merged[key] = value;
+      mergedMetadata ??= {};
+      mergedMetadata[key] = value;
     }
-    return merged === undefined ? extra : Object.assign(merged, extra);
+    return mergedMetadata === undefined ? extra : Object.assign(mergedMetadata, extra);
   }
 
   /** Runs the task when the call ends, or immediately if the call has already ended. */
-  whenEnded(task: () => void): void {
+  whenOver(task: () => void): void {
     if (this.#call.isEnded) return task();
-    this.#cleanUps ??= [];
-    this.#cleanUps.push(task);
+    this.#cleanUpTasks ??= [];
+    this.#cleanUpTasks.push(task);
   }
 
   /**
@@ -197,7 +198,7 @@ export class HandlerContext implements CallContext {
 
   /** Runs the cleanup tasks. Called when the call has ended. */
   finish(): void {
-    if (this.#cleanUps) for (const task of this.#cleanUps) task();
+    if (this.#cleanUpTasks) for (const cleanUpTask of this.#cleanUpTasks) cleanUpTask();
     this.releaseIfEnded();
   }
 
@@ -226,7 +227,7 @@ export const MAX_BAGGAGE_BYTES = 4_096;
  * fill the metadata of the downstream call, which would then fail when the handler adds metadata of
  * its own.
  */
-const INHERITED_KEYS: ReadonlyMap<string, number> = new Map([
+const INHERITED_KEY_LIMITS: ReadonlyMap<string, number> = new Map([
   [PRIORITY_KEY, 128],
   ['traceparent', 128],
   ['tracestate', 512],

@@ -18,10 +18,10 @@ import type { AnyMethod } from '../wire/method.ts';
 
 /** Returns the error code that the caller receives if a handler throws `reason`. */
 export function codeForCaller(reason: unknown): ErrorCode {
-  const thrown = unwrapAbortError(reason);
-  if (!(thrown instanceof RpcError)) return 'INTERNAL';
-  if (!isCallOutcome(thrown) || PROPAGATED_CODES.has(thrown.code)) return thrown.code;
-  return hasWaitedForSlot(thrown) ? 'DEADLINE_EXCEEDED' : 'INTERNAL';
+  const thrownError = unwrapAbortError(reason);
+  if (!(thrownError instanceof RpcError)) return 'INTERNAL';
+  if (!isCallOutcome(thrownError) || PROPAGATED_CODES.has(thrownError.code)) return thrownError.code;
+  return hasWaitedForSlot(thrownError) ? 'DEADLINE_EXCEEDED' : 'INTERNAL';
 }
 
 /**
@@ -79,15 +79,15 @@ export function logFailure(
   thrown: unknown,
 ): void {
   const { code, message } = RpcError.from(thrown);
-  const worker = failedWorkerOf(thrown);
-  log.record('error', 'a handler failed', {
+  const failedWorker = failedWorkerOf(thrown);
+  log.note('error', 'a handler failed', {
     // Numbers are masked in the key, so that messages that differ only in an id count as the same
     // failure.
-    key: `${method} ${code} ${worker} ${message.slice(0, 200).replace(/\d+/g, '0')}`,
+    key: `${method} ${code} ${failedWorker} ${message.slice(0, 200).replace(/\d+/g, '0')}`,
     fields: () => ({
       method,
       ...(thrown instanceof RpcError ? { code } : {}),
-      ...(worker !== undefined && { worker }),
+      ...(failedWorker !== undefined && { worker: failedWorker }),
       error: explain(thrown),
       trace_id: traceIdOf(metadata),
     }),

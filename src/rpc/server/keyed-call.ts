@@ -54,18 +54,20 @@ export class KeyedCall implements Linked<KeyedCall> {
   }
 
   /**
-   * Fails the call directly and then throws, because an interceptor could replace an error that is
-   * only thrown. If an interceptor has retried the call, the handler may already have run, so the
-   * caller gets {@link KEY_MOVED} instead of the refusal.
+   * Sends the refusal to the caller at once, and then throws it to stop the handler chain. Throwing
+   * alone would not be enough, because an interceptor could catch the error and replace it.
+   *
+   * A refusal tells the caller that the handler has not run. If an interceptor has retried the
+   * call, the handler may have run already, so the caller gets {@link KEY_MOVED_ERROR} instead.
    */
   refuseWith(refusal: RpcError): never {
-    this.call.failNow(this.call.handlerRunCount > 1 ? KEY_MOVED : refusal);
+    this.call.failNow(this.call.handlerRunCount > 1 ? KEY_MOVED_ERROR : refusal);
     throw refusal;
   }
 }
 
 /** The error for a call whose key moved to another worker after its handler had started. */
-export const KEY_MOVED: RpcError = peerError(
+export const KEY_MOVED_ERROR: RpcError = peerError(
   'UNAVAILABLE',
   'The key of this call has moved to another worker. A stream follows it with the option resume',
   { metadata: { [KEY_MOVED_KEY]: '1' } },
@@ -74,12 +76,12 @@ export const KEY_MOVED: RpcError = peerError(
 /** Returns a registration whose calls pass through `gate` before they reach the handler. */
 export function withKeyGate(registration: MethodRegistration, gate: KeyGate): MethodRegistration {
   const { method } = registration;
-  const handle = (request: never, context: CallContext, own: CallContext = context): unknown => {
+  const gatedHandler = (request: never, context: CallContext, own: CallContext = context): unknown => {
     if (!(own instanceof HandlerContext))
       throw new TypeError(`An interceptor of ${method.name} must pass its call on as { ...call, context }`);
     return gate(new KeyedCall(keyOf(method, request), own, () => registration.handle(request, context)));
   };
-  return { ...registration, handle } as MethodRegistration;
+  return { ...registration, handle: gatedHandler } as MethodRegistration;
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for a method whose `ownerOf` cannot work. */

@@ -30,29 +30,29 @@ export class LoopWatch {
   watch(registration: MethodRegistration, log: ThrottledLog): MethodRegistration {
     const method: WatchedMethod = { name: registration.method.name, log, checksLeft: CHECKS_PER_TICK, running: 0 };
     const { handle } = registration;
-    const watched = (input: never, context: HandlerContext): unknown => {
+    const watchedHandler = (input: never, context: HandlerContext): unknown => {
       if (method.checksLeft <= 0) return handle(input, context);
-      this.#begin(method, context);
+      this.#beginWatching(method, context);
       try {
         return handle(input, context);
       } finally {
-        this.#check(method);
+        this.#checkForBlocking(method);
       }
     };
-    return { ...registration, handle: watched } as MethodRegistration;
+    return { ...registration, handle: watchedHandler } as MethodRegistration;
   }
 
-  #begin(method: WatchedMethod, context: HandlerContext): void {
+  #beginWatching(method: WatchedMethod, context: HandlerContext): void {
     if (this.#timer === undefined) this.#startTimer();
-    else this.#check(undefined);
+    else this.#checkForBlocking(undefined);
     this.#activeMethods.add(method);
     method.checksLeft--;
     method.running++;
     context.call.onItem = () => {
-      if (method.checksLeft-- > 0) this.#check(method);
+      if (method.checksLeft-- > 0) this.#checkForBlocking(method);
     };
-    context.whenEnded(() => {
-      this.#check(method);
+    context.whenOver(() => {
+      this.#checkForBlocking(method);
       method.running--;
     });
   }
@@ -63,7 +63,7 @@ export class LoopWatch {
   }
 
   #tick(): void {
-    this.#check(undefined);
+    this.#checkForBlocking(undefined);
     for (const method of this.#activeMethods) {
       method.checksLeft = CHECKS_PER_TICK;
       if (method.running === 0) this.#activeMethods.delete(method);
@@ -76,15 +76,15 @@ export class LoopWatch {
    * Logs a warning if the event loop was blocked since it was last seen running. `last` is the
    * method whose handler has just run, if that is known.
    */
-  #check(last: WatchedMethod | undefined): void {
+  #checkForBlocking(last: WatchedMethod | undefined): void {
     const elapsedMs = performance.now() - this.#seenRunningAt;
-    if (elapsedMs <= BLOCKED_MS) return;
+    if (elapsedMs <= BLOCKED_LOOP_MS) return;
     const idleBeforeMs = this.#idleMs;
     this.#recordLoopRunning();
     // Idle time is subtracted, so that a process that was suspended while it waited for input does
     // not count as blocked.
     const blockedMs = elapsedMs - (this.#idleMs - idleBeforeMs);
-    if (blockedMs > BLOCKED_MS) this.#report(last, Math.round(blockedMs));
+    if (blockedMs > BLOCKED_LOOP_MS) this.#reportBlocking(last, Math.round(blockedMs));
   }
 
   #recordLoopRunning(): void {
@@ -92,15 +92,19 @@ export class LoopWatch {
     this.#idleMs = performance.eventLoopUtilization().idle;
   }
 
-  #report(last: WatchedMethod | undefined, blockedMs: number): void {
-    const others = [...this.#activeMethods].filter(
+  #reportBlocking(last: WatchedMethod | undefined, blockedMs: number): void {
+    const otherMethods = [...this.#activeMethods].filter(
       (method) => method !== last && (method.running > 0 || method.checksLeft <= 0),
     );
-    const names = others.map(({ name }) => name).join(', ') || undefined;
-    const method = last?.name ?? names ?? '';
-    (last ?? others[0])?.log.record('warn', BLOCKED_MESSAGE, {
-      key: method,
-      fields: () => ({ method, blockedMs, ...(last && names ? { alsoRunning: names } : {}) }),
+    const otherMethodNames = otherMethods.map(({ name }) => name).join(', ') || undefined;
+    const blamedMethodName = last?.name ?? otherMethodNames ?? '';
+    (last ?? otherMethods[0])?.log.note('warn', BLOCKED_MESSAGE, {
+      key: blamedMethodName,
+      fields: () => ({
+        method: blamedMethodName,
+        blockedMs,
+        ...(last && otherMethodNames ? { alsoRunning: otherMethodNames } : {}),
+      }),
     });
   }
 }
@@ -115,6 +119,6 @@ interface WatchedMethod {
 
 const BLOCKED_MESSAGE =
   'the event loop was blocked while a handler ran: run a service that computes in a thread, with threaded()';
-const BLOCKED_MS = 1_000;
+const BLOCKED_LOOP_MS = 1_000;
 const TICK_MS = 250;
 const CHECKS_PER_TICK = 64;

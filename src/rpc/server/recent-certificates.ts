@@ -18,22 +18,22 @@ export class RecentCertificates {
   }
 
   get fingerprints(): readonly string[] {
-    return this.#recent().map((certificate) => {
+    return this.#recentCertificates().map((certificate) => {
       certificate.fingerprint ??= parseCertificates(certificate.cert, 'cert')[0].fingerprint256;
       return certificate.fingerprint;
     });
   }
 
   replace(cert: Pem): void {
-    const endMs = this.#clock.now() + OVERLAP_MS;
-    const former = this.#recent().map((certificate) => ({
+    const overlapEndMs = this.#clock.now() + CERTIFICATE_OVERLAP_MS;
+    const formerCertificates = this.#recentCertificates().map((certificate) => ({
       ...certificate,
-      untilMs: Math.min(certificate.untilMs, endMs),
+      untilMs: Math.min(certificate.untilMs, overlapEndMs),
     }));
-    this.#certificates = [{ cert, untilMs: Number.POSITIVE_INFINITY }, ...former];
+    this.#certificates = [{ cert, untilMs: Number.POSITIVE_INFINITY }, ...formerCertificates];
   }
 
-  #recent(): readonly RecentCertificate[] {
+  #recentCertificates(): readonly RecentCertificate[] {
     return this.#certificates.filter(({ untilMs }) => untilMs > this.#clock.now());
   }
 }
@@ -44,4 +44,4 @@ interface RecentCertificate {
   fingerprint?: string;
 }
 
-const OVERLAP_MS = 60_000;
+const CERTIFICATE_OVERLAP_MS = 60_000;

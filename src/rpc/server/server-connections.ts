@@ -30,8 +30,8 @@ export class ServerConnections {
   /** The open connections, each with a promise that resolves when the connection has ended. */
   readonly #connections = new Map<ServerCalls, Deferred<void>>();
   /** The async context in which the server was created. Every handler starts from this context. */
-  readonly #scope = new AsyncResource('RpcServer');
-  readonly #perAddress = new AddressCounts();
+  readonly #asyncScope = new AsyncResource('RpcServer');
+  readonly #countsByAddress = new AddressCounts();
 
   constructor(parts: ServerParts) {
     this.#parts = parts;
@@ -49,16 +49,16 @@ export class ServerConnections {
   accept(connection: Connection, settings: ServerSettings): void {
     const { runtime, table, admission, meter } = this.#parts;
     const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
-    const limit = this.#limitReached(host, settings);
-    if (limit !== undefined) {
-      this.#parts.log.record('warn', 'a connection was refused', {
-        key: limit,
-        fields: () => ({ address: connection.peer.address, reason: limit }),
+    const reachedLimit = this.#limitReached(host, settings);
+    if (reachedLimit !== undefined) {
+      this.#parts.log.note('warn', 'a connection was refused', {
+        key: reachedLimit,
+        fields: () => ({ address: connection.peer.address, reason: reachedLimit }),
       });
       meter.connections.ended('RESOURCE_EXHAUSTED');
-      return refuseConnection(connection, CloseCode.TOO_MANY, limit);
+      return refuseConnection(connection, CloseCode.TOO_MANY, reachedLimit);
     }
-    const releaseAddressCount = this.#perAddress.add(host);
+    const releaseAddressCount = this.#countsByAddress.add(host);
     const recordClose = meter.connections.opened(connection);
     const { logger } = runtime;
     const { address } = connection.peer;
@@ -68,7 +68,7 @@ export class ServerConnections {
       {
         onOpen: () => undefined,
         onHeldUp: (limit) =>
-          this.#parts.log.record('warn', BACKPRESSURE_WARNINGS[limit], {
+          this.#parts.log.note('warn', BACKPRESSURE_WARNINGS[limit], {
             key: '',
             fields: () => ({ address, cancelled: admission.abandoned }),
           }),
@@ -78,9 +78,10 @@ export class ServerConnections {
           releaseAddressCount();
           recordClose();
           logger.debug('a client has disconnected', { address, reason: info.reason });
-          if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
+          if (info.code === CloseCode.PROTOCOL_ERROR)
+            this.#logConnectionEnd('the protocol was broken', connection, info.reason);
           if (info.code === CloseCode.NOT_READING)
-            this.#logEnd('its client did not read or send', connection, info.reason);
+            this.#logConnectionEnd('its client did not read or send', connection, info.reason);
         },
       },
       {
@@ -89,7 +90,7 @@ export class ServerConnections {
         settings,
         environment: runtime,
         traffic: meter.connections,
-        scope: this.#scope,
+        scope: this.#asyncScope,
       },
     );
     this.#connections.set(calls, new Deferred());
@@ -97,14 +98,14 @@ export class ServerConnections {
 
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {
     if (this.#connections.size >= maxConnections) return `the limit is ${maxConnections} (maxConnections)`;
-    if (this.#perAddress.of(host) < maxConnectionsPerAddress) return undefined;
+    if (this.#countsByAddress.of(host) < maxConnectionsPerAddress) return undefined;
     return `the limit is ${maxConnectionsPerAddress} from one address (maxConnectionsPerAddress)`;
   }
 
-  #logEnd(because: string, connection: Connection, reason: string): void {
+  #logConnectionEnd(because: string, connection: Connection, reason: string): void {
     const { address } = connection.peer;
     const key = parseAddress(address)?.host ?? address;
-    this.#parts.log.record('warn', `a connection ended because ${because}`, {
+    this.#parts.log.note('warn', `a connection ended because ${because}`, {
       key,
       fields: () => ({ address, reason }),
     });
@@ -119,14 +120,14 @@ export class ServerConnections {
     const { clock } = this.#parts.runtime;
     const reason = 'the server is closing';
     const connections = this.all();
-    const ended = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
+    const connectionsEnded = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
     for (const connection of connections) connection.drain(reason);
     for (const [connection, { promise }] of this.#connections)
       if (!connection.hasServed) void this.#closeWhenIdle(connection, promise);
-    if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
+    if (graceMs > 0 && (await waitFor(connectionsEnded, { clock, ms: graceMs })) === 'done') return;
     for (const connection of connections)
       connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
-    await waitFor(ended, { clock, ms: DISCONNECT_GRACE_MS });
+    await waitFor(connectionsEnded, { clock, ms: DISCONNECT_GRACE_MS });
   }
 
   /**

@@ -167,7 +167,7 @@ export function resolveServerOptions(options: ServerOptions): ServerSettings {
     throw invalidArgument('clientAuth', "'none', 'request' or 'require'", clientAuth);
   if (clientAuth !== 'none' && ca === undefined && !isOwnAuthority)
     throw invalidArgument('ca', `given, because clientAuth is "${clientAuth}"`, ca);
-  const limits = resolveIntegers('', options, SERVER_INTEGERS);
+  const limits = resolveIntegers('', options, SERVER_INTEGER_OPTIONS);
   return {
     ...limits,
     ...resolveTuning(tuning, { ...SERVER_TUNING, maxConnectionsPerAddress: [Math.ceil(limits.maxConnections / 2), 1] }),
@@ -204,7 +204,7 @@ const SERVER_TUNING: Integers<Exclude<keyof ServerTuning, 'maxConnectionsPerAddr
 
 export const DEFAULT_MAX_SERVER_CALLS = 65_536;
 
-const SERVER_INTEGERS: Integers<'maxConnections' | 'maxCalls' | 'maxServerCalls' | 'maxMessageBytes'> = {
+const SERVER_INTEGER_OPTIONS: Integers<'maxConnections' | 'maxCalls' | 'maxServerCalls' | 'maxMessageBytes'> = {
   maxConnections: [10_000, 1],
   maxCalls: [DEFAULT_CALL_SETTINGS.maxCalls, 1],
   maxServerCalls: [DEFAULT_MAX_SERVER_CALLS, 1],
@@ -216,7 +216,7 @@ export const SERVER_OPTIONS: Readonly<Record<keyof ServerOptions, unknown>> = {
   key: true,
   ca: true,
   clientAuth: true,
-  ...SERVER_INTEGERS,
+  ...SERVER_INTEGER_OPTIONS,
   health: true,
   reflection: true,
   metrics: true,

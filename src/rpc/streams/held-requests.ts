@@ -36,11 +36,11 @@ const HOLDER_COUNTS = new WeakMap<object, number>();
  */
 export async function holdDuringCall<T>(source: unknown, run: (requests: never) => Promise<T>): Promise<T> {
   const requests = toRequests(source as StreamSource<unknown>);
-  const release = holdRequests(requests);
+  const releaseHold = holdRequests(requests);
   try {
     return await run(requests as never);
   } finally {
-    release();
+    releaseHold();
   }
 }
 

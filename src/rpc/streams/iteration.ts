@@ -95,14 +95,14 @@ export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIter
 function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   const reader = stream.getReader();
   let isReleased = false;
-  const release = (): IteratorResult<T> => {
+  const releaseReader = (): IteratorResult<T> => {
     isReleased = true;
     reader.releaseLock();
     return DONE;
   };
   return {
-    next: async () => (isReleased ? DONE : reader.read().then((item) => (item.done ? release() : item))),
-    return: () => reader.cancel().then(release, release),
+    next: async () => (isReleased ? DONE : reader.read().then((item) => (item.done ? releaseReader() : item))),
+    return: () => reader.cancel().then(releaseReader, releaseReader),
   };
 }
 
@@ -136,8 +136,8 @@ export function isNodeStream(items: unknown): items is Readable {
  */
 export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) => void = () => undefined): void {
   try {
-    const outcome = task();
-    if (outcome instanceof Promise) outcome.catch(onFailure);
+    const taskResult = task();
+    if (taskResult instanceof Promise) taskResult.catch(onFailure);
   } catch (thrown) {
     onFailure(thrown);
   }
@@ -148,9 +148,9 @@ export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) 
  * with `open()`.
  */
 export class Gate {
-  #release: (() => void) | undefined;
+  #resolveWaiter: (() => void) | undefined;
   readonly #storeResolver = (resolve: () => void): void => {
-    this.#release = resolve;
+    this.#resolveWaiter = resolve;
   };
 
   /** Resolves at the next {@link open}. */
@@ -159,9 +159,9 @@ export class Gate {
   }
 
   open(): void {
-    const release = this.#release;
-    this.#release = undefined;
-    release?.();
+    const resolveWaiter = this.#resolveWaiter;
+    this.#resolveWaiter = undefined;
+    resolveWaiter?.();
   }
 }
 
@@ -176,13 +176,13 @@ const SIGNAL_HOOKS: LazySignalHooks = { hasListeners: (signal) => getEventListen
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #method: AnyMethod;
   readonly #cancelSignal: LazySignal;
-  readonly #opening: Promise<AsyncIterator<T>>;
-  #items: AsyncIterator<T> | undefined;
+  readonly #pendingIterator: Promise<AsyncIterator<T>>;
+  #itemIterator: AsyncIterator<T> | undefined;
   #isEnded = false;
   /**
    * Whether the caller has left the stream or has received its error. This is separate from
-   * `#isEnded`, because with concurrent reads, one read can see the end before another read sees the
-   * error.
+   * `#isEnded`, because with concurrent reads, one read can see the end before another read sees
+   * the error.
    */
   #callerSawEnd = false;
 
@@ -190,26 +190,26 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
     this.#method = method;
     this.#cancelSignal = new LazySignal(signal, SIGNAL_HOOKS);
     this.#cancelSignal.hold();
-    this.#opening = open(this.#cancelSignal).then((items) => iteratorOf(items) as AsyncIterator<T>);
-    const release = (): void => this.#cancelSignal.release();
+    this.#pendingIterator = open(this.#cancelSignal).then((items) => iteratorOf(items) as AsyncIterator<T>);
+    const releaseSignal = (): void => this.#cancelSignal.release();
     // If opening fails, the error is not reported here, but thrown when the caller reads the
     // stream.
-    this.#opening.then(release, () => this.#cancelSignal.detach());
+    this.#pendingIterator.then(releaseSignal, () => this.#cancelSignal.detach());
   }
 
   async next(): Promise<IteratorResult<T>> {
     this.#cancelSignal.hold();
     try {
       if (!this.#isEnded) {
-        this.#items ??= await this.#opening;
-        const result = await this.#items.next();
-        if (result.done) this.#end();
+        this.#itemIterator ??= await this.#pendingIterator;
+        const result = await this.#itemIterator.next();
+        if (result.done) this.#endStream();
         return result;
       }
     } catch (error) {
       if (!this.#callerSawEnd) {
         this.#callerSawEnd = true;
-        this.#end();
+        this.#endStream();
         this.#cancelSignal.abort();
         throw propagatedError(error, this.#method.name);
       }
@@ -221,9 +221,9 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
 
   async return(): Promise<IteratorResult<T>> {
     this.#callerSawEnd = true;
-    this.#end();
+    this.#endStream();
     this.#cancelSignal.abort();
-    await this.#opening.then((items) => items.return?.()).catch(() => undefined);
+    await this.#pendingIterator.then((items) => items.return?.()).catch(() => undefined);
     return DONE;
   }
 
@@ -231,7 +231,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
     return this;
   }
 
-  #end(): void {
+  #endStream(): void {
     this.#isEnded = true;
     this.#cancelSignal.detach();
   }

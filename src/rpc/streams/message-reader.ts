@@ -32,14 +32,14 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   /** Limits how long the reader waits for an item. Undefined without the option `itemTimeoutMs`. */
   itemTimer: ItemTimer | undefined;
   #isDone = false;
-  #pending: Promise<IteratorResult<T>> | undefined;
+  #pendingRead: Promise<IteratorResult<T>> | undefined;
   /**
    * The most recent read that is queued behind another read or is waiting for its schema. Later
    * reads wait for it, so that items stay in order.
    */
   #lastQueuedRead: Promise<IteratorResult<T>> | undefined;
-  #resolve: ((result: Decoded<T>) => void) | undefined;
-  #reject: ((error: RpcError) => void) | undefined;
+  #resolveRead: ((result: DecodedResult<T>) => void) | undefined;
+  #rejectRead: ((error: RpcError) => void) | undefined;
   /** The error of a message that could not be decoded. */
   #failure: RpcError | undefined;
 
@@ -52,8 +52,8 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   }
 
   pull(): Pulled<T> {
-    const before = this.#lastQueuedRead ?? this.#pending;
-    return before === undefined ? this.read() : this.#readAfter(before);
+    const previousRead = this.#lastQueuedRead ?? this.#pendingRead;
+    return previousRead === undefined ? this.read() : this.#readAfter(previousRead);
   }
 
   /** Reads one item. Must be called only after all earlier reads have settled. */
@@ -64,14 +64,14 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
       const result = this.#decode(queue.bytes, queue.start, queue.end);
       return result ?? Promise.reject(this.#toReaderError(this.#failure));
     }
-    if (this.#inbound.isFinished) return this.#finished(this.#inbound.error);
-    this.#pending = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
+    if (this.#inbound.isFinished) return this.#finalResult(this.#inbound.error);
+    this.#pendingRead = new Promise((resolve, reject) => {
+      this.#resolveRead = resolve;
+      this.#rejectRead = reject;
     });
     this.#inbound.wait();
     this.itemTimer?.waitBegan();
-    return this.#pending;
+    return this.#pendingRead;
   }
 
   return(): Promise<IteratorResult<T>> {
@@ -89,7 +89,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     if (this.#isDone) return;
     this.#isDone = true;
     this.#inbound.discard();
-    this.#settle(DONE);
+    this.#settleRead(DONE);
     this.#events.onAbandoned();
   }
 
@@ -100,17 +100,17 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   attach(inbound: InboundMessages): void {
     this.#inbound = inbound;
     inbound.setReader(this);
-    if (this.#pending !== undefined) inbound.wait();
+    if (this.#pendingRead !== undefined) inbound.wait();
   }
 
   onMessage(bytes: Buffer, start: number, end: number): void {
     this.itemTimer?.waitEnded();
-    this.#settle(this.#decode(bytes, start, end), this.#failure);
+    this.#settleRead(this.#decode(bytes, start, end), this.#failure);
   }
 
   onFinished(error: RpcError | undefined): void {
     this.#isDone = true;
-    this.#settle(error ? undefined : DONE, error);
+    this.#settleRead(error ? undefined : DONE, error);
   }
 
   /**
@@ -132,9 +132,9 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    * abandoned.
    */
   async #whenChecked(item: Promise<T>): Promise<IteratorResult<T>> {
-    const checked = item.catch((error) => Promise.reject(this.#failAsMalformed(error)));
+    const checkedItem = item.catch((error) => Promise.reject(this.#failAsMalformed(error)));
     try {
-      return new ItemResult(await (this.#events.waitForSchema?.(checked) ?? checked));
+      return new ItemResult(await (this.#events.waitForSchema?.(checkedItem) ?? checkedItem));
     } catch (error) {
       this.abandon();
       throw this.#toReaderError(error);
@@ -147,12 +147,12 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     return this.#events.onMalformed(error);
   }
 
-  #settle(result: Decoded<T> | undefined, error?: RpcError): void {
-    const resolve = this.#resolve;
-    const reject = this.#reject;
-    this.#pending = undefined;
-    this.#resolve = undefined;
-    this.#reject = undefined;
+  #settleRead(result: DecodedResult<T> | undefined, error?: RpcError): void {
+    const resolve = this.#resolveRead;
+    const reject = this.#rejectRead;
+    this.#pendingRead = undefined;
+    this.#resolveRead = undefined;
+    this.#rejectRead = undefined;
     if (result !== undefined) return resolve?.(result);
     const method = this.#events.calledMethod;
     if (method === undefined) reject?.(error as RpcError);
@@ -164,7 +164,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     return method === undefined ? error : failedCall(error, method);
   }
 
-  #finished(error: RpcError | undefined): Promise<IteratorResult<T>> {
+  #finalResult(error: RpcError | undefined): Promise<IteratorResult<T>> {
     this.#isDone = true;
     return error ? Promise.reject(this.#toReaderError(error)) : Promise.resolve(DONE);
   }
@@ -174,8 +174,8 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    * result has settled.
    */
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
-    const read = (): Pulled<T> => this.read();
-    this.#lastQueuedRead = before.then(read, read);
+    const readNext = (): Pulled<T> => this.read();
+    this.#lastQueuedRead = before.then(readNext, readNext);
     return this.#keepOrder(this.#lastQueuedRead);
   }
 
@@ -204,7 +204,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   }
 }
 
-type Decoded<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
+type DecodedResult<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
 
 /**
  * The reader that all streams share for decoding. Sharing is safe because decoding is synchronous,
@@ -236,7 +236,7 @@ export class ItemTimer implements DeadlineEntry {
   /** Called when the reader starts to wait for an item. */
   waitBegan(): void {
     this.#dueAt = this.#environment.clock.now() + this.timeoutMs;
-    if (this.heapIndex === NOT_IN_HEAP) this.#watch();
+    if (this.heapIndex === NOT_IN_HEAP) this.#watchDeadline();
   }
 
   /** Called when an item has arrived. */
@@ -252,10 +252,10 @@ export class ItemTimer implements DeadlineEntry {
 
   onDeadline(now: number): void {
     if (this.#dueAt <= now) this.#onTimeout();
-    else if (this.#dueAt !== Number.POSITIVE_INFINITY) this.#watch();
+    else if (this.#dueAt !== Number.POSITIVE_INFINITY) this.#watchDeadline();
   }
 
-  #watch(): void {
+  #watchDeadline(): void {
     this.deadlineAt = this.#dueAt;
     this.#environment.deadlines.add(this);
   }
@@ -270,10 +270,10 @@ export class ItemTimer implements DeadlineEntry {
  * allocates all later ones in the old generation, where only a full collection frees them and their
  * items.
  */
-export const ItemResult = Result as unknown as new <T>(value: T) => IteratorYieldResult<T>;
+export const ItemResult = YieldResult as unknown as new <T>(value: T) => IteratorYieldResult<T>;
 
-function Result<T>(this: IteratorYieldResult<T>, value: T): void {
+function YieldResult<T>(this: IteratorYieldResult<T>, value: T): void {
   this.value = value;
   this.done = false;
 }
-Result.prototype = Object.prototype;
+YieldResult.prototype = Object.prototype;

@@ -75,10 +75,12 @@ export function compareUploads(a: unknown, b: unknown): 'same' | 'different' | '
   const parametersOf = (requests: unknown): unknown =>
     requests instanceof SourcedRequests ? requests.parameters : undefined;
   if (!isDeepStrictEqual(parametersOf(a), parametersOf(b))) return 'different';
-  const [first, second] = [sourceOf(a), sourceOf(b)];
-  if (first === second) return 'same';
-  if (Array.isArray(first)) return isDeepStrictEqual(first, second) ? 'same' : 'different';
-  return isBlob(first) && isBlob(second) && first.size !== second.size ? 'different' : 'unknown';
+  const [firstSource, secondSource] = [sourceOf(a), sourceOf(b)];
+  if (firstSource === secondSource) return 'same';
+  if (Array.isArray(firstSource)) return isDeepStrictEqual(firstSource, secondSource) ? 'same' : 'different';
+  return isBlob(firstSource) && isBlob(secondSource) && firstSource.size !== secondSource.size
+    ? 'different'
+    : 'unknown';
 }
 
 function sourceOf(requests: unknown): unknown {
@@ -97,7 +99,7 @@ export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator
       'an iterable, a Blob, or a function that returns an iterable',
       requests,
     );
-  if (CLOSED_UNREAD.has(requests)) {
+  if (STREAMS_CLOSED_UNREAD.has(requests)) {
     const advice = 'pass a new stream, or a function that opens one';
     throw new RpcError(
       'INVALID_ARGUMENT',
@@ -117,19 +119,20 @@ export function releaseRequests(requests: unknown): void {
     if (isNodeStream(requests))
       return carriesResponse(requests) || requests.readableEnded ? undefined : requests.destroy();
     if (!isIterable(requests)) return undefined;
-    const isWeb = requests instanceof ReadableStream;
+    const isWebStream = requests instanceof ReadableStream;
     // An iterator that was opened is closed by its reader.
-    if (OPENED_STREAMS.has(requests) || (isWeb && requests.locked)) return undefined;
+    if (OPENED_STREAMS.has(requests) || (isWebStream && requests.locked)) return undefined;
     // A closed web stream or generator looks like an empty stream. It is remembered, so that a
     // later call with it fails instead of sending nothing.
-    if (isWeb || /Generator\]$/u.test(Object.prototype.toString.call(requests))) CLOSED_UNREAD.add(requests);
-    return isWeb ? requests.cancel() : (requests as Partial<AsyncIterator<unknown>>).return?.();
+    if (isWebStream || /Generator\]$/u.test(Object.prototype.toString.call(requests)))
+      STREAMS_CLOSED_UNREAD.add(requests);
+    return isWebStream ? requests.cancel() : (requests as Partial<AsyncIterator<unknown>>).return?.();
   });
 }
 
 const USED_SOURCES = new WeakSet<object>();
 const OPENED_STREAMS = new WeakSet<object>();
-const CLOSED_UNREAD = new WeakSet<object>();
+const STREAMS_CLOSED_UNREAD = new WeakSet<object>();
 
 /**
  * Returns whether a stream is a socket or an HTTP request. Such a stream must not be destroyed,
@@ -144,22 +147,22 @@ function carriesResponse(stream: object): boolean {
  * `return()`.
  */
 export class SourcePass<T> implements AsyncIterableIterator<T> {
-  readonly #open: () => Items<T> | PromiseLike<Items<T>>;
+  readonly #openSource: () => Items<T> | PromiseLike<Items<T>>;
   readonly #onEnd: (() => void) | undefined;
-  #opening: Promise<void> | undefined;
+  #pendingOpen: Promise<void> | undefined;
   #items: Items<T> | undefined;
   #iterator: AsyncIterator<T> | Iterator<T> | undefined;
   #isEnded = false;
 
   constructor(open: () => Items<T> | PromiseLike<Items<T>>, onEnd?: () => void) {
-    this.#open = open;
+    this.#openSource = open;
     this.#onEnd = onEnd;
   }
 
   async next(): Promise<IteratorResult<T>> {
     if (this.#isEnded) return DONE;
-    this.#opening ??= this.#begin();
-    if (this.#iterator === undefined) await this.#opening;
+    this.#pendingOpen ??= this.#beginPass();
+    if (this.#iterator === undefined) await this.#pendingOpen;
     return this.#iterator?.next() ?? DONE;
   }
 
@@ -178,9 +181,9 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
     return this;
   }
 
-  async #begin(): Promise<void> {
-    const opened = this.#open();
-    this.#items = toRequests(isIterable(opened) ? opened : await opened);
+  async #beginPass(): Promise<void> {
+    const openedSource = this.#openSource();
+    this.#items = toRequests(isIterable(openedSource) ? openedSource : await openedSource);
     if (this.#isEnded) releaseRequests(this.#items);
     else this.#iterator = openRequests(this.#items);
   }
@@ -192,31 +195,31 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
 class ReopenedRequests<T> extends SourcedRequests<T> {
   readonly isReplayable = true;
   readonly source: unknown;
-  readonly #open: () => Items<T> | PromiseLike<Items<T>>;
-  readonly #passes = new Set<SourcePass<T>>();
+  readonly #openSource: () => Items<T> | PromiseLike<Items<T>>;
+  readonly #activePasses = new Set<SourcePass<T>>();
 
   constructor(open: () => Items<T> | PromiseLike<Items<T>>, source: unknown = open) {
     super();
     this.source = source;
-    this.#open = open;
+    this.#openSource = open;
   }
 
   release(): void {
-    for (const pass of this.#passes) void pass.return();
+    for (const sourcePass of this.#activePasses) void sourcePass.return();
   }
 
   [Symbol.asyncIterator](): AsyncIterator<T> {
-    const pass: SourcePass<T> = new SourcePass(
+    const sourcePass: SourcePass<T> = new SourcePass(
       () => {
-        const opened = this.#open();
-        return isIterable(opened)
-          ? this.#expectNew(opened)
-          : Promise.resolve(opened).then((items) => this.#expectNew(items));
+        const openedSource = this.#openSource();
+        return isIterable(openedSource)
+          ? this.#expectNewStream(openedSource)
+          : Promise.resolve(openedSource).then((items) => this.#expectNewStream(items));
       },
-      () => this.#passes.delete(pass),
+      () => this.#activePasses.delete(sourcePass),
     );
-    this.#passes.add(pass);
-    return pass;
+    this.#activePasses.add(sourcePass);
+    return sourcePass;
   }
 
   /**
@@ -224,7 +227,7 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
    * would. A second attempt would otherwise send only the unread items, as if they were the whole
    * stream.
    */
-  #expectNew(items: Items<T>): Items<T> {
+  #expectNewStream(items: Items<T>): Items<T> {
     if (!isIterable(items) || isReplayable(items)) return items;
     if (isNodeStream(items) || items instanceof ReadableStream || items instanceof SourcedRequests || 'next' in items)
       return useOnce(items);
@@ -249,8 +252,9 @@ function useOnce<T extends object>(stream: T): T {
  * parts whole, which may exceed the maximum message size.
  */
 async function* chunksOf(blob: Blob): AsyncGenerator<Uint8Array> {
-  for await (const part of blob.stream() as AsyncIterable<Uint8Array>) {
-    for (let start = 0; start < part.length; start += CHUNK_BYTES) yield part.subarray(start, start + CHUNK_BYTES);
+  for await (const blobPart of blob.stream() as AsyncIterable<Uint8Array>) {
+    for (let chunkStart = 0; chunkStart < blobPart.length; chunkStart += CHUNK_BYTES)
+      yield blobPart.subarray(chunkStart, chunkStart + CHUNK_BYTES);
   }
 }
 

@@ -8,7 +8,7 @@
 
 import Module from 'node:module';
 import type { ByteReader } from '../../base/util/byte-reader.ts';
-import { OWN_FILE } from '../../base/util/own-file.ts';
+import { OWN_FILE_PATH } from '../../base/util/own-file.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 
 /**
@@ -16,15 +16,15 @@ import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
  * for values that are passed to the application.
  */
 export function forApplication(reader: ByteReader): ByteReader {
-  reader.protect = protect;
+  reader.protect = protectSharedMemory;
   return reader;
 }
 
-function protect(memory: Buffer, viewBytes: number): boolean {
+function protectSharedMemory(memory: Buffer, viewBytes: number): boolean {
   // A value that is larger than a frame was reassembled in memory that no later message uses. It
   // stays transferable, which saves the application a large copy.
   if (viewBytes > MAX_FRAME_PAYLOAD_BYTES) return false;
-  workerThreads ??= Module.createRequire(OWN_FILE)('node:worker_threads') as WorkerThreads;
+  workerThreads ??= Module.createRequire(OWN_FILE_PATH)('node:worker_threads') as WorkerThreads;
   workerThreads.markAsUntransferable(memory.buffer);
   return true;
 }

@@ -54,11 +54,11 @@ class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParamete
 
   [Symbol.asyncIterator](): AsyncIterator<UploadMessage<TParameters, TItem>> {
     const items = new SourcePass(() => this.#items);
-    let isFirst = true;
+    let isFirstMessage = true;
     return {
       next: async () => {
-        if (isFirst) {
-          isFirst = false;
+        if (isFirstMessage) {
+          isFirstMessage = false;
           return { value: { $parameters: this.parameters }, done: false };
         }
         const { done, value } = await items.next();
@@ -107,7 +107,7 @@ function parametersIn<TParameters>({ done, value }: IteratorResult<UploadMessage
  */
 export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   readonly #messages: AsyncIterator<unknown>;
-  #first: Promise<IteratorResult<unknown>> | undefined;
+  #firstMessage: Promise<IteratorResult<unknown>> | undefined;
   #hasBegun = false;
 
   constructor(messages: AsyncIterator<unknown>) {
@@ -115,20 +115,20 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   }
 
   readonly readParameters = async (): Promise<unknown> =>
-    parametersIn((await this.#readFirst()) as IteratorResult<UploadMessage<unknown, unknown>>);
+    parametersIn((await this.#readFirstMessage()) as IteratorResult<UploadMessage<unknown, unknown>>);
 
   /**
    * Waits for the first message without consuming it, so that the handler still receives it.
    * @throws RpcError if the message cannot be decoded
    */
   async expectFirst(): Promise<void> {
-    await this.#readFirst();
+    await this.#readFirstMessage();
   }
 
   next(): Promise<IteratorResult<unknown>> {
     if (this.#hasBegun) return this.#messages.next();
     this.#hasBegun = true;
-    return this.#readFirst();
+    return this.#readFirstMessage();
   }
 
   async return(): Promise<IteratorResult<unknown>> {
@@ -139,9 +139,9 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
     return this;
   }
 
-  #readFirst(): Promise<IteratorResult<unknown>> {
-    this.#first ??= Promise.resolve(this.#messages.next());
-    return this.#first;
+  #readFirstMessage(): Promise<IteratorResult<unknown>> {
+    this.#firstMessage ??= Promise.resolve(this.#messages.next());
+    return this.#firstMessage;
   }
 }
 

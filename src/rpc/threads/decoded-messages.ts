@@ -20,45 +20,45 @@ import type { AnyMethod, Codec } from '../wire/method.ts';
  * the thread and decodes its responses.
  */
 export function withDecodedMessages(method: AnyMethod, interceptors: readonly Interceptor[]): readonly Interceptor[] {
-  const outermost: Interceptor = (next) => (call) => {
+  const outerInterceptor: Interceptor = (next) => (call) => {
     const messages = new CallMessages(method, call);
     return messages.encodeOutcome(next(messages.decodedCall));
   };
-  const innermost: Interceptor = (next) => async (call: DecodedCall) => {
-    const messages = call[MESSAGES];
+  const innerInterceptor: Interceptor = (next) => async (call: DecodedCall) => {
+    const messages = call[CALL_MESSAGES];
     if (messages === undefined)
       throw new Error(`An interceptor of ${method.name} passed on a new call. Copy it: next({ ...call })`);
     return messages.decodeOutcome(next(await messages.encodeCall(call)));
   };
-  return [outermost, ...interceptors, innermost];
+  return [outerInterceptor, ...interceptors, innerInterceptor];
 }
 
 /**
  * The key under which a call carries its `CallMessages` through the interceptors. Symbol properties
  * are copied by `{ ...call }`, so the value survives an interceptor that copies the call.
  */
-const MESSAGES = Symbol('messages');
-type DecodedCall = InterceptedCall & { readonly [MESSAGES]?: CallMessages };
+const CALL_MESSAGES = Symbol('messages');
+type DecodedCall = InterceptedCall & { readonly [CALL_MESSAGES]?: CallMessages };
 
 /** The messages of one call, as bytes and as decoded values. */
 class CallMessages {
   readonly decodedCall: DecodedCall;
   readonly #method: AnyMethod;
   readonly #call: InterceptedCall;
-  readonly #requests: Transcoder;
-  readonly #responses: Transcoder;
-  readonly #details: Transcoder | undefined;
+  readonly #requestTranscoder: Transcoder;
+  readonly #responseTranscoder: Transcoder;
+  readonly #detailsTranscoder: Transcoder | undefined;
   /** The decoded request, once an interceptor has read it. */
-  #request: { readonly value: unknown } | undefined;
+  #decodedRequest: { readonly value: unknown } | undefined;
 
   constructor(method: AnyMethod, call: InterceptedCall) {
     const context = call.context as HandlerContext;
     const readRequest = (): unknown => this.#readRequest();
     this.#method = method;
     this.#call = call;
-    this.#requests = new Transcoder(method.request, (reader) => context.call.decode(method, reader));
-    this.#responses = new Transcoder(method.response);
-    this.#details = method.error && new Transcoder(method.error);
+    this.#requestTranscoder = new Transcoder(method.request, (reader) => context.call.decode(method, reader));
+    this.#responseTranscoder = new Transcoder(method.response);
+    this.#detailsTranscoder = method.error && new Transcoder(method.error);
     this.decodedCall = {
       method,
       context,
@@ -68,7 +68,7 @@ class CallMessages {
         return readRequest();
       },
       ...(method.upload && { readParameters: () => (readRequest() as ReceivedUpload).readParameters() }),
-      [MESSAGES]: this,
+      [CALL_MESSAGES]: this,
     };
   }
 
@@ -77,27 +77,30 @@ class CallMessages {
    * is encoded again.
    */
   async encodeCall(call: InterceptedCall): Promise<InterceptedCall> {
-    if (call === this.decodedCall && this.#request === undefined) return this.#call;
-    const encode = (value: unknown): Promise<Uint8Array> => this.#requests.toBytes(value);
-    const request = this.#streamsRequests ? mapItems(call.request as Items, encode) : await encode(await call.request);
+    if (call === this.decodedCall && this.#decodedRequest === undefined) return this.#call;
+    const encodeRequest = (value: unknown): Promise<Uint8Array> => this.#requestTranscoder.toBytes(value);
+    const request = this.#streamsRequests
+      ? mapItems(call.request as Items, encodeRequest)
+      : await encodeRequest(await call.request);
     return { ...this.#call, request };
   }
 
   decodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
     return this.#mapOutcome(
       outcome,
-      (bytes) => this.#responses.toValue(bytes),
-      (bytes) => this.#details?.toValue(bytes),
+      (bytes) => this.#responseTranscoder.toValue(bytes),
+      (bytes) => this.#detailsTranscoder?.toValue(bytes),
     );
   }
 
   encodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
     return this.#mapOutcome(
       outcome,
-      (value) => this.#responses.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
+      (value) =>
+        this.#responseTranscoder.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
       // Error details that do not fit this method's error type, such as those of another service,
       // are dropped.
-      (value) => this.#details?.toBytes(value).catch(() => undefined),
+      (value) => this.#detailsTranscoder?.toBytes(value).catch(() => undefined),
     );
   }
 
@@ -106,25 +109,31 @@ class CallMessages {
   }
 
   #readRequest(): unknown {
-    const decode = (bytes: unknown): unknown => this.#requests.toValue(bytes);
-    if (this.#request === undefined) {
-      const value = this.#streamsRequests ? mapItems(this.#call.request as Items, decode) : decode(this.#call.request);
-      this.#request = { value: this.#method.upload ? new ReceivedUpload(value as AsyncIterator<unknown>) : value };
+    const decodeRequest = (bytes: unknown): unknown => this.#requestTranscoder.toValue(bytes);
+    if (this.#decodedRequest === undefined) {
+      const value = this.#streamsRequests
+        ? mapItems(this.#call.request as Items, decodeRequest)
+        : decodeRequest(this.#call.request);
+      this.#decodedRequest = {
+        value: this.#method.upload ? new ReceivedUpload(value as AsyncIterator<unknown>) : value,
+      };
     }
-    return this.#request.value;
+    return this.#decodedRequest.value;
   }
 
-  async #mapOutcome(outcome: Promise<unknown>, mapResponse: Mapping, mapDetails: Mapping): Promise<unknown> {
-    const fail = async (error: unknown): Promise<never> => {
-      const isTyped =
+  async #mapOutcome(outcome: Promise<unknown>, mapResponse: ValueMapper, mapDetails: ValueMapper): Promise<unknown> {
+    const throwMappedError = async (error: unknown): Promise<never> => {
+      const isTypedError =
         error instanceof RpcError &&
         error.details !== undefined &&
         !isCallOutcome(error) &&
-        this.#details !== undefined;
-      throw isTyped ? changedError(error, { details: await mapDetails(error.details) }) : error;
+        this.#detailsTranscoder !== undefined;
+      throw isTypedError ? changedError(error, { details: await mapDetails(error.details) }) : error;
     };
-    const response = await outcome.catch(fail);
-    return streamsResponses(this.#method) ? mapItems(response as Items, mapResponse, fail) : mapResponse(response);
+    const response = await outcome.catch(throwMappedError);
+    return streamsResponses(this.#method)
+      ? mapItems(response as Items, mapResponse, throwMappedError)
+      : mapResponse(response);
   }
 }
 
@@ -166,16 +175,16 @@ class Transcoder {
  */
 export function mapItems(
   items: Items,
-  map: Mapping,
+  map: ValueMapper,
   fail?: (error: unknown) => Promise<never>,
 ): AsyncIterableIterator<unknown> {
-  const source = responsesOf(items);
+  const sourceIterator = responsesOf(items);
   return {
     async next() {
-      const item = await Promise.resolve(source.next()).catch(fail);
+      const item = await Promise.resolve(sourceIterator.next()).catch(fail);
       return item.done ? DONE : { value: await map(item.value), done: false };
     },
-    return: async () => (await source.return?.()) ?? DONE,
+    return: async () => (await sourceIterator.return?.()) ?? DONE,
     [Symbol.asyncIterator]() {
       return this;
     },
@@ -183,4 +192,4 @@ export function mapItems(
 }
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
-type Mapping = (value: unknown) => unknown;
+type ValueMapper = (value: unknown) => unknown;

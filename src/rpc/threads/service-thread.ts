@@ -6,7 +6,7 @@ import type { Peer } from '../../base/interfaces/transport.ts';
 import { systemClock } from '../../base/system/system-clock.ts';
 import { onAbort } from '../../base/util/abort.ts';
 import { assertNever } from '../../base/util/assert-never.ts';
-import { OWN_FILE } from '../../base/util/own-file.ts';
+import { OWN_FILE_PATH } from '../../base/util/own-file.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import type { CallHandle, CallOptions } from '../channel.ts';
 import { type CallHolder, type OutgoingCall, UnaryCall } from '../client/outgoing-call.ts';
@@ -116,14 +116,14 @@ export class ServiceThread {
   readonly #worker: Worker;
   readonly #connection: PortConnection<ControlToThread>;
   readonly #calls: ClientCalls;
-  readonly #holder: CallHolder;
+  readonly #callHolder: CallHolder;
   readonly #events: ThreadEvents;
   readonly #startFlags = new StartFlags();
   readonly #outputBacklog = createBacklog();
   readonly #watchdog: StuckWatch;
-  readonly #exited = new Deferred<void>();
+  readonly #threadExited = new Deferred<void>();
   /** The calls that were forwarded to the thread, by call id. */
-  readonly #relays = new Map<number, RelayedCall>();
+  readonly #relayedCalls = new Map<number, RelayedCall>();
   #cancelledCount = 0;
   readonly #callerIds = new WeakMap<CallOwner, number>();
   /**
@@ -144,15 +144,21 @@ export class ServiceThread {
   constructor(options: ThreadOptions, events: ThreadEvents) {
     const { main, source, maxMetadataBytes } = options;
     // The module is loaded only when it is needed, because it takes 50 KB of heap.
-    const threads = Module.createRequire(OWN_FILE)('node:worker_threads') as typeof import('node:worker_threads');
-    const { port1: port, port2 } = new threads.MessageChannel();
+    const workerThreads = Module.createRequire(OWN_FILE_PATH)(
+      'node:worker_threads',
+    ) as typeof import('node:worker_threads');
+    const { port1: port, port2 } = new workerThreads.MessageChannel();
     const workerData: ThreadSetup = { port: port2, source, maxMetadataBytes, outputBacklog: this.#outputBacklog };
     const environment = createLinkEnvironment();
     this.#options = options;
     this.#events = events;
     this.#watchdog = this.#createWatchdog();
-    this.#holder = createHolder(environment);
-    this.#worker = new threads.Worker(toEntry(main), { workerData, transferList: [port2], name: source.name });
+    this.#callHolder = createCallHolder(environment);
+    this.#worker = new workerThreads.Worker(toEntryDataUrl(main), {
+      workerData,
+      transferList: [port2],
+      name: source.name,
+    });
     this.#connection = new PortConnection(port, (reason) => {
       this.#crashReason ??= reason;
       void this.#worker.terminate();
@@ -166,19 +172,23 @@ export class ServiceThread {
       settings: linkSettings(maxMetadataBytes),
       environment,
     });
-    port.on('message', (message) => this.#receive(message)).unref();
+    port.on('message', (message) => this.#receiveBatch(message)).unref();
     this.#worker.on('error', (error) => {
       this.#crashReason ??= error;
     });
     this.#worker.on('exit', (code) => {
       // Processes the messages that the thread sent before it exited, which may contain responses.
-      for (let pending = threads.receiveMessageOnPort(port); pending; pending = threads.receiveMessageOnPort(port))
-        this.#receive(pending.message);
+      for (
+        let pendingMessage = workerThreads.receiveMessageOnPort(port);
+        pendingMessage;
+        pendingMessage = workerThreads.receiveMessageOnPort(port)
+      )
+        this.#receiveBatch(pendingMessage.message);
       this.#isEnding = true;
       port.close();
       this.#connection.end('the thread has ended');
-      for (const relay of this.#relays.values()) this.#removeRelay(relay);
-      this.#exited.resolve();
+      for (const relayedCall of this.#relayedCalls.values()) this.#removeRelay(relayedCall);
+      this.#threadExited.resolve();
       events.onEnded(this.#crashReason ?? `it exited with code ${code}`);
     });
   }
@@ -189,7 +199,7 @@ export class ServiceThread {
 
   /** The number of calls that are running or waiting in the thread. */
   get load(): number {
-    return this.#relays.size;
+    return this.#relayedCalls.size;
   }
 
   /** The calls in whose handlers the thread is stuck. Empty if the thread is not stuck. */
@@ -218,26 +228,30 @@ export class ServiceThread {
     const handle: CallHandle = {
       call: undefined,
       cancelled: undefined,
-      onEnded: (error) => this.#onCallEnded(relay, error),
+      onEnded: (error) => this.#onCallEnded(relayedCall, error),
     };
     const options: CallOptions =
       method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
     const requestsWanted =
       method.kind === 'clientStreaming' || method.kind === 'bidirectional' ? new Deferred<void>() : undefined;
     const itemsWanted = served.method.upload && new Deferred<void>();
-    const sent =
+    const requestToSend =
       requestsWanted === undefined
         ? request
         : deferReadsUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
-    const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, sent, options);
+    const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(
+      method,
+      requestToSend,
+      options,
+    );
     const callId = this.#calls.lastId + 1;
-    const cell = this.#startFlags.allocate(callId, (page) =>
+    const startFlagCell = this.#startFlags.allocate(callId, (page) =>
       this.#connection.postWithNext({ kind: 'startFlags', page }),
     );
     const { limit } = served;
-    const relay: RelayedCall = {
+    const relayedCall: RelayedCall = {
       callId,
-      cell,
+      cell: startFlagCell,
       call,
       context,
       limit,
@@ -253,24 +267,24 @@ export class ServiceThread {
     this.#connection.postWithNext({
       kind: 'call',
       callId,
-      cell,
+      cell: startFlagCell,
       callerId,
       deadlineAt: processNow() + context.remainingMs(),
     });
-    this.#relays.set(callId, relay);
+    this.#relayedCalls.set(callId, relayedCall);
     this.#worker.ref();
-    const recover = (thrown: unknown): unknown => {
-      if (relay.isReassigned) return callOtherThread();
+    const recoverFromError = (thrown: unknown): unknown => {
+      if (relayedCall.isReassigned) return callOtherThread();
       const error = RpcError.from(thrown);
-      throw isUnreadable(error) ? served.revertHandlerStart(error) : this.#toHandlerError(error);
+      throw isUnreadable(error) ? served.takeBack(error) : this.#toHandlerError(error);
     };
     try {
-      if (call instanceof UnaryCall) return call.run(this.#holder, this.#calls, 0).catch(recover);
-      return withRecovery(call.open(this.#holder, { connection: this.#calls, timeoutMs: 0 }), recover);
+      if (call instanceof UnaryCall) return call.run(this.#callHolder, this.#calls, 0).catch(recoverFromError);
+      return withRecovery(call.open(this.#callHolder, { connection: this.#calls, timeoutMs: 0 }), recoverFromError);
     } finally {
       // If the call engine refused to send the call, `onEnded` is never called, so the call's state
       // is removed here.
-      if (call.owner === undefined) this.#removeRelay(relay);
+      if (call.owner === undefined) this.#removeRelay(relayedCall);
     }
   }
 
@@ -281,15 +295,15 @@ export class ServiceThread {
   async end(graceMs: number): Promise<void> {
     const clock = systemClock;
     this.#isEnding = true;
-    for (const relay of this.#relays.values()) this.#startFlags.withdraw(relay);
+    for (const relayedCall of this.#relayedCalls.values()) this.#startFlags.withdraw(relayedCall);
     this.#connection.post({ kind: 'exit' });
-    if ((await waitFor(this.#exited.promise, { clock, ms: graceMs })) === 'done') return;
+    if ((await waitFor(this.#threadExited.promise, { clock, ms: graceMs })) === 'done') return;
     // The wait is limited, because `terminate()` cannot interrupt a thread that is running native
     // code.
-    await waitFor(this.#worker.terminate(), { clock, ms: TERMINATE_MS });
+    await waitFor(this.#worker.terminate(), { clock, ms: TERMINATE_WAIT_MS });
   }
 
-  #receive(batch: MessageBatch<ControlToServer>): void {
+  #receiveBatch(batch: MessageBatch<ControlToServer>): void {
     this.#connection.receive(batch, (controlMessage) => this.#onControlMessage(controlMessage));
     if (this.#cancelledCount > 0 && !batch.every(isControlMessage)) this.#watchdog.recordResponse();
   }
@@ -303,12 +317,12 @@ export class ServiceThread {
       case 'pong':
         return this.#watchdog.recordPong();
       case 'requestsWanted':
-        return this.#relays.get(controlMessage.callId)?.requestsWanted?.resolve();
+        return this.#relayedCalls.get(controlMessage.callId)?.requestsWanted?.resolve();
       case 'itemsWanted':
-        return this.#relays.get(controlMessage.callId)?.itemsWanted?.resolve();
+        return this.#relayedCalls.get(controlMessage.callId)?.itemsWanted?.resolve();
       case 'handlerEnded': {
-        const relay = this.#relays.get(controlMessage.callId);
-        if (relay !== undefined) this.#removeRelay(relay);
+        const relayedCall = this.#relayedCalls.get(controlMessage.callId);
+        if (relayedCall !== undefined) this.#removeRelay(relayedCall);
         return this.#watchdog.recordResponse();
       }
       default:
@@ -317,7 +331,7 @@ export class ServiceThread {
   }
 
   #removeRelay(relay: RelayedCall): void {
-    if (!this.#relays.delete(relay.callId)) return;
+    if (!this.#relayedCalls.delete(relay.callId)) return;
     this.#startFlags.release(relay);
     relay.cancelled?.resolve();
     if (relay.cancelled !== undefined && --this.#cancelledCount === 0) this.#watchdog.stop();
@@ -330,8 +344,8 @@ export class ServiceThread {
 
   #createWatchdog(): StuckWatch {
     const isAbandoned = (): boolean => {
-      const running = this.#running();
-      return running.length > 0 && running.every(({ cancelled }) => cancelled !== undefined);
+      const runningCalls = this.#runningCalls();
+      return runningCalls.length > 0 && runningCalls.every(({ cancelled }) => cancelled !== undefined);
     };
     const onRecovered = (): void => {
       const { logger, source } = this.#options;
@@ -347,12 +361,12 @@ export class ServiceThread {
         ping: () => this.#connection.post({ kind: 'ping' }),
         onStuck: (state) => this.#onStuck(state),
       },
-      { clock: systemClock, stuckMs: Math.min(STUCK_MS, this.#options.replaceStuckAfterMs) },
+      { clock: systemClock, stuckMs: Math.min(STUCK_THREAD_MS, this.#options.replaceStuckAfterMs) },
     );
   }
 
-  #running(): RelayedCall[] {
-    return [...this.#relays.values()].filter((relay) => this.#startFlags.hasBegun(relay));
+  #runningCalls(): RelayedCall[] {
+    return [...this.#relayedCalls.values()].filter((relay) => this.#startFlags.hasBegun(relay));
   }
 
   #onStuck({ silentMs, isBlocked }: { readonly silentMs: number; readonly isBlocked: boolean }): void {
@@ -360,21 +374,21 @@ export class ServiceThread {
     const { logger, source, replaceStuckAfterMs } = this.#options;
     const shouldReplace = silentMs >= replaceStuckAfterMs;
     if (isBlocked || shouldReplace) this.#reassignWaitingCalls();
-    const running = this.#running();
+    const runningCalls = this.#runningCalls();
     // A call may have started just before it could be withdrawn. Its caller is still waiting, so
     // the thread does not count as stuck.
-    if (running.some(({ cancelled }) => cancelled === undefined)) return;
-    const method = [...new Set(running.map(({ call }) => call.method.name))].join(', ');
-    const fields = { service: source.name, method, silentMs: Math.round(silentMs) };
-    if (running.some(({ isLogged }) => !isLogged)) logger.error(STUCK_MESSAGE, fields);
-    for (const relay of running) relay.isLogged = true;
+    if (runningCalls.some(({ cancelled }) => cancelled === undefined)) return;
+    const methodNames = [...new Set(runningCalls.map(({ call }) => call.method.name))].join(', ');
+    const logFields = { service: source.name, method: methodNames, silentMs: Math.round(silentMs) };
+    if (runningCalls.some(({ isLogged }) => !isLogged)) logger.error(STUCK_MESSAGE, logFields);
+    for (const relayedCall of runningCalls) relayedCall.isLogged = true;
     if (shouldReplace) {
-      logger.warn('a stuck thread is being replaced', fields);
+      logger.warn('a stuck thread is being replaced', logFields);
       this.#isReplaced = true;
-      void this.end(isBlocked ? 0 : EXIT_MS);
-    } else if (isBlocked === this.#isBlocked && running.length === this.#stuckCalls.length) return;
+      void this.end(isBlocked ? 0 : MIN_EXIT_WAIT_MS);
+    } else if (isBlocked === this.#isBlocked && runningCalls.length === this.#stuckCalls.length) return;
     this.#isBlocked = isBlocked;
-    this.#stuckCalls = running;
+    this.#stuckCalls = runningCalls;
     this.#events.onChange();
   }
 
@@ -383,17 +397,17 @@ export class ServiceThread {
    * in a later microtask.
    */
   #reassignWaitingCalls(): void {
-    for (const relay of this.#relays.values()) {
-      if (!this.#startFlags.withdraw(relay)) continue;
-      relay.isReassigned = relay.cancelled === undefined;
-      relay.call.cancel(peerError('CANCELLED', 'The call goes to another thread'));
-      this.#removeRelay(relay);
+    for (const relayedCall of this.#relayedCalls.values()) {
+      if (!this.#startFlags.withdraw(relayedCall)) continue;
+      relayedCall.isReassigned = relayedCall.cancelled === undefined;
+      relayedCall.call.cancel(peerError('CANCELLED', 'The call goes to another thread'));
+      this.#removeRelay(relayedCall);
     }
   }
 
   #callerIdOf(owner: CallOwner, peer: Peer): number {
-    const known = this.#callerIds.get(owner);
-    if (known !== undefined) return known;
+    const knownCallerId = this.#callerIds.get(owner);
+    if (knownCallerId !== undefined) return knownCallerId;
     const callerId = ++this.#lastCallerId;
     this.#callerIds.set(owner, callerId);
     this.#collectedCallers.register(owner, callerId);
@@ -422,7 +436,7 @@ export class ServiceThread {
   #trackCancelledHandler(relay: RelayedCall): void {
     const hasBegun = !this.#startFlags.withdraw(relay);
     relay.cancelled = new Deferred();
-    relay.context.call.trackHandlerWork(relay.cancelled.promise);
+    relay.context.call.followHandler(relay.cancelled.promise);
     this.#cancelledCount++;
     this.#watchdog.recordCancellation(hasBegun);
   }
@@ -475,19 +489,19 @@ class RelayedStreamingCall extends StreamingCall {
  * wait for `restWanted`.
  */
 function deferReadsUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
-  let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
+  let sourceIterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
   let isClosed = false;
   const iterator: AsyncIterator<unknown> = {
     async next() {
-      if (source === undefined) await wanted;
+      if (sourceIterator === undefined) await wanted;
       else if (restWanted !== undefined) await restWanted;
       if (isClosed) return DONE;
-      source ??= iteratorOf(requests);
-      return source.next();
+      sourceIterator ??= iteratorOf(requests);
+      return sourceIterator.next();
     },
     async return() {
       isClosed = true;
-      return (await source?.return?.()) ?? DONE;
+      return (await sourceIterator?.return?.()) ?? DONE;
     },
   };
   return { [Symbol.asyncIterator]: () => iterator };
@@ -501,21 +515,21 @@ function withRecovery(
   items: AsyncIterator<unknown>,
   recover: (error: unknown) => unknown,
 ): AsyncIterableIterator<unknown> {
-  let next: Promise<AsyncIterator<unknown>> | undefined;
+  let recoveredItems: Promise<AsyncIterator<unknown>> | undefined;
   let isClosed = false;
-  const open = async (error: unknown): Promise<AsyncIterator<unknown>> =>
+  const openRecovered = async (error: unknown): Promise<AsyncIterator<unknown>> =>
     (await recover(error)) as AsyncIterator<unknown>;
   const readRecovered = async (error: unknown): Promise<IteratorResult<unknown>> => {
     if (isClosed) return DONE;
-    next ??= open(error);
-    return (await next).next();
+    recoveredItems ??= openRecovered(error);
+    return (await recoveredItems).next();
   };
   return {
-    next: () => (next === undefined ? items.next().catch(readRecovered) : readRecovered(undefined)),
+    next: () => (recoveredItems === undefined ? items.next().catch(readRecovered) : readRecovered(undefined)),
     async return() {
       isClosed = true;
-      const source = next === undefined ? items : await next.catch(() => undefined);
-      return (await source?.return?.()) ?? DONE;
+      const sourceIterator = recoveredItems === undefined ? items : await recoveredItems.catch(() => undefined);
+      return (await sourceIterator?.return?.()) ?? DONE;
     },
     [Symbol.asyncIterator]() {
       return this;
@@ -529,7 +543,7 @@ type Items = AsyncIterable<unknown> | Iterable<unknown>;
  * Returns a `data:` URL that imports the thread's entry point. A thread inherits the command-line
  * flags of the process, and with `--input-type` it could not start directly from a file.
  */
-function toEntry(main: URL): URL {
+function toEntryDataUrl(main: URL): URL {
   return new URL(`data:text/javascript,${encodeURIComponent(`import ${JSON.stringify(main.href)};`)}`);
 }
 
@@ -537,7 +551,7 @@ function toEntry(main: URL): URL {
  * Returns the owner of the calls to a thread. It reports the state `closed`, which prevents the
  * calls from being resent.
  */
-function createHolder(runtime: CallEnvironment): CallHolder {
+function createCallHolder(runtime: CallEnvironment): CallHolder {
   const place = (): Promise<never> =>
     Promise.reject(new RpcError('INTERNAL', 'A call to a thread cannot be made again'));
   return { state: 'closed', repeatsLostCalls: false, runtime, place };
@@ -550,13 +564,16 @@ function createHolder(runtime: CallEnvironment): CallHolder {
 function copyPeer({ address, certificate }: Peer): Peer {
   if (certificate === undefined) return { address };
   const { commonName, subjectNames, fingerprint256, raw, isSelfSigned } = certificate;
-  const signed = isSelfSigned === undefined ? {} : { isSelfSigned };
-  return { address, certificate: { commonName, subjectNames, fingerprint256, raw: new Uint8Array(raw), ...signed } };
+  const selfSignedField = isSelfSigned === undefined ? {} : { isSelfSigned };
+  return {
+    address,
+    certificate: { commonName, subjectNames, fingerprint256, raw: new Uint8Array(raw), ...selfSignedField },
+  };
 }
 
 /** The minimum time that a thread gets to exit by itself, unless it is known to be blocked. */
-export const EXIT_MS = 1_000;
-const TERMINATE_MS = 1_000;
-const STUCK_MS = 10_000;
+export const MIN_EXIT_WAIT_MS = 1_000;
+const TERMINATE_WAIT_MS = 1_000;
+const STUCK_THREAD_MS = 10_000;
 const STUCK_MESSAGE =
   'a thread is stuck in a handler whose caller has left: make the handler end, or set replaceStuckAfterMs';

@@ -8,7 +8,7 @@
  * cell remains accurate even if the thread dies. Cells are reused, but call ids are not.
  */
 export class StartFlags {
-  readonly #pages: Int32Array[] = [];
+  readonly #flagPages: Int32Array[] = [];
   readonly #freeCells: number[] = [];
 
   /**
@@ -17,19 +17,19 @@ export class StartFlags {
    */
   allocate(callId: number, share: (page: Int32Array) => void): number {
     if (this.#freeCells.length === 0) {
-      const first = this.#pages.length * PAGE_CELLS;
-      const page = new Int32Array(new SharedArrayBuffer(PAGE_CELLS * Int32Array.BYTES_PER_ELEMENT));
-      for (let index = 0; index < PAGE_CELLS; index++) this.#freeCells.push(first + index);
-      this.addPage(page);
-      share(page);
+      const firstCellIndex = this.#flagPages.length * CELLS_PER_PAGE;
+      const flagPage = new Int32Array(new SharedArrayBuffer(CELLS_PER_PAGE * Int32Array.BYTES_PER_ELEMENT));
+      for (let index = 0; index < CELLS_PER_PAGE; index++) this.#freeCells.push(firstCellIndex + index);
+      this.addPage(flagPage);
+      share(flagPage);
     }
-    const cell = this.#freeCells.pop() as number;
-    Atomics.store(this.#pageOf(cell), cell % PAGE_CELLS, callId);
-    return cell;
+    const cellIndex = this.#freeCells.pop() as number;
+    Atomics.store(this.#pageOf(cellIndex), cellIndex % CELLS_PER_PAGE, callId);
+    return cellIndex;
   }
 
   addPage(page: Int32Array): void {
-    this.#pages.push(page);
+    this.#flagPages.push(page);
   }
 
   /**
@@ -37,7 +37,7 @@ export class StartFlags {
    * must not run.
    */
   begin({ cell, callId }: StartFlag): boolean {
-    return Atomics.compareExchange(this.#pageOf(cell), cell % PAGE_CELLS, callId, -callId) === callId;
+    return Atomics.compareExchange(this.#pageOf(cell), cell % CELLS_PER_PAGE, callId, -callId) === callId;
   }
 
   /**
@@ -45,11 +45,11 @@ export class StartFlags {
    * false if the call has already started.
    */
   withdraw({ cell, callId }: StartFlag): boolean {
-    return Atomics.compareExchange(this.#pageOf(cell), cell % PAGE_CELLS, callId, 0) !== -callId;
+    return Atomics.compareExchange(this.#pageOf(cell), cell % CELLS_PER_PAGE, callId, 0) !== -callId;
   }
 
   hasBegun({ cell, callId }: StartFlag): boolean {
-    return Atomics.load(this.#pageOf(cell), cell % PAGE_CELLS) === -callId;
+    return Atomics.load(this.#pageOf(cell), cell % CELLS_PER_PAGE) === -callId;
   }
 
   /** On the server's thread: frees the cell of a call that has ended or was withdrawn. */
@@ -58,7 +58,7 @@ export class StartFlags {
   }
 
   #pageOf(cell: number): Int32Array {
-    return this.#pages[Math.floor(cell / PAGE_CELLS)] as Int32Array;
+    return this.#flagPages[Math.floor(cell / CELLS_PER_PAGE)] as Int32Array;
   }
 }
 
@@ -68,4 +68,4 @@ export interface StartFlag {
   readonly cell: number;
 }
 
-const PAGE_CELLS = 256;
+const CELLS_PER_PAGE = 256;

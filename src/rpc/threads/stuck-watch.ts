@@ -31,7 +31,7 @@ export interface WatchedThread {
 export class StuckWatch {
   readonly #thread: WatchedThread;
   readonly #clock: Clock;
-  readonly #stuckMs: number;
+  readonly #stuckAfterMs: number;
   #timer: ScheduledTask | undefined;
   /**
    * The time of the thread's last response, or of the last cancellation of a running call if that
@@ -44,7 +44,7 @@ export class StuckWatch {
   constructor(thread: WatchedThread, { clock, stuckMs }: { readonly clock: Clock; readonly stuckMs: number }) {
     this.#thread = thread;
     this.#clock = clock;
-    this.#stuckMs = stuckMs;
+    this.#stuckAfterMs = stuckMs;
   }
 
   /**
@@ -55,7 +55,7 @@ export class StuckWatch {
     if (hasBegun || this.#timer === undefined) this.#silentSince = this.#clock.now();
     if (this.#timer !== undefined) return;
     this.#ping();
-    this.#schedule();
+    this.#scheduleCheck();
   }
 
   /** Records that the thread has sent data for a call, or that one of its handlers has ended. */
@@ -76,21 +76,21 @@ export class StuckWatch {
     this.#recover();
   }
 
-  #schedule(): void {
+  #scheduleCheck(): void {
     // The check runs after pending I/O. If the server's thread was blocked itself, responses of the
     // worker thread may still be waiting in the port.
-    const check = (): void => this.#clock.afterInput(() => this.#timer === timer && this.#check());
-    const timer = this.#clock.schedule(Math.min(CHECK_MS, this.#stuckMs), check, { unref: true });
+    const runCheck = (): void => this.#clock.afterInput(() => this.#timer === timer && this.#checkForStuck());
+    const timer = this.#clock.schedule(Math.min(CHECK_INTERVAL_MS, this.#stuckAfterMs), runCheck, { unref: true });
     this.#timer = timer;
   }
 
-  #check(): void {
+  #checkForStuck(): void {
     const now = this.#clock.now();
     const silentMs = now - this.#silentSince;
-    const isBlocked = now - (this.#pendingPingSentAt ?? now) >= this.#stuckMs;
+    const isBlocked = now - (this.#pendingPingSentAt ?? now) >= this.#stuckAfterMs;
     this.#ping();
-    this.#schedule();
-    if (silentMs < this.#stuckMs || !this.#thread.isAbandoned()) return this.#recover();
+    this.#scheduleCheck();
+    if (silentMs < this.#stuckAfterMs || !this.#thread.isAbandoned()) return this.#recover();
     this.#isStuck = true;
     this.#thread.onStuck({ silentMs, isBlocked });
   }
@@ -108,4 +108,4 @@ export class StuckWatch {
   }
 }
 
-const CHECK_MS = 250;
+const CHECK_INTERVAL_MS = 250;

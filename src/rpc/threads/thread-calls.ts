@@ -39,15 +39,15 @@ export class ThreadCalls {
   readonly #calls: ServerCalls;
   readonly #callers = new Map<number, Caller>();
   /** The caller and deadline of each call that has not started yet, by call id. */
-  readonly #origins = new Map<number, CallOrigin>();
+  readonly #originsByCallId = new Map<number, CallOrigin>();
   readonly #startFlags = new StartFlags();
   readonly #startQueue = new Queue<() => void>();
 
   constructor({ port, maxMetadataBytes }: ThreadSetup, methods: readonly MethodRegistration[]) {
     const clock = systemClock;
-    const table = new MethodTable();
+    const methodTable = new MethodTable();
     for (const registration of methods.map(withPacedStreams))
-      table.set(registration.method, (incoming) => new ThreadCall(incoming, registration, this));
+      methodTable.set(registration.method, (incoming) => new ThreadCall(incoming, registration, this));
     this.log = new ThrottledLog({ clock, logger: createLogger((controlMessage) => this.post(controlMessage)) });
     this.#connection = new PortConnection(port, (reason) =>
       process.nextTick(() => {
@@ -61,7 +61,7 @@ export class ThreadCalls {
       clock,
     });
     const options = {
-      table,
+      table: methodTable,
       admission,
       settings: linkSettings(maxMetadataBytes),
       environment: createLinkEnvironment(),
@@ -86,7 +86,7 @@ export class ThreadCalls {
       case 'callerRemoved':
         return void this.#callers.delete(controlMessage.callerId);
       case 'call':
-        return void this.#origins.set(controlMessage.callId, {
+        return void this.#originsByCallId.set(controlMessage.callId, {
           callId: controlMessage.callId,
           cell: controlMessage.cell,
           caller: this.#callers.get(controlMessage.callerId) as Caller,
@@ -116,8 +116,8 @@ export class ThreadCalls {
   enqueue(callId: number, start: (origin: CallOrigin) => void): void {
     if (this.#startQueue.length === 0) setImmediate(this.#startNext);
     this.#startQueue.push(() => {
-      const origin = this.#origins.get(callId);
-      this.#origins.delete(callId);
+      const origin = this.#originsByCallId.get(callId);
+      this.#originsByCallId.delete(callId);
       if (origin !== undefined && this.#startFlags.begin(origin)) start(origin);
     });
   }
@@ -126,15 +126,15 @@ export class ThreadCalls {
     // A large response is sent in parts, as flow-control credit arrives. The next handler waits
     // until all parts are sent, because it may block the thread.
     if (this.#calls.connection.sending.unaryQueuedBytes > 0) return void setTimeout(this.#startNext, 1);
-    const start = this.#startQueue.shift();
+    const startCall = this.#startQueue.shift();
     if (this.#startQueue.length > 0) setImmediate(this.#startNext);
-    start?.();
+    startCall?.();
   };
 
   #cancel(callId: number, reason: RpcError): void {
     const call = this.#calls.find(callId) as ThreadCall | undefined;
     const onEnded = (): void => this.post({ kind: 'handlerEnded', callId });
-    this.#origins.delete(callId);
+    this.#originsByCallId.delete(callId);
     if (call?.isRunning) call.onHandlerEnded = onEnded;
     else onEnded();
     call?.cancel(reason);
@@ -219,26 +219,26 @@ class ThreadCall extends HandlerCall {
 function withPacedStreams(registration: MethodRegistration): MethodRegistration {
   const { kind, method } = registration;
   if (kind === 'unary') return registration;
-  const run = (input: unknown, context: CallContext): unknown =>
-    registration.handle((kind === 'serverStreaming' ? input : paced(input as Items)) as never, context);
-  const stream = async (input: unknown, context: CallContext): Promise<Items> =>
-    paced((await run(input, context)) as Items);
-  return { ...registration, handle: streamsResponses(method) ? stream : run } as MethodRegistration;
+  const runHandler = (input: unknown, context: CallContext): unknown =>
+    registration.handle((kind === 'serverStreaming' ? input : paceItems(input as Items)) as never, context);
+  const streamPaced = async (input: unknown, context: CallContext): Promise<Items> =>
+    paceItems((await runHandler(input, context)) as Items);
+  return { ...registration, handle: streamsResponses(method) ? streamPaced : runHandler } as MethodRegistration;
 }
 
 /** Wraps a stream so that it yields to the event loop between any two items. */
-function paced(items: Items): AsyncIterableIterator<unknown> {
-  const source = responsesOf(items);
-  let state: 'unread' | 'read' | 'left' = 'unread';
+function paceItems(items: Items): AsyncIterableIterator<unknown> {
+  const sourceIterator = responsesOf(items);
+  let streamState: 'unread' | 'read' | 'left' = 'unread';
   return {
     async next() {
-      if (state === 'unread') state = 'read';
+      if (streamState === 'unread') streamState = 'read';
       else await nextIteration();
-      return state === 'left' ? DONE : source.next();
+      return streamState === 'left' ? DONE : sourceIterator.next();
     },
     async return() {
-      state = 'left';
-      return (await source.return?.()) ?? DONE;
+      streamState = 'left';
+      return (await sourceIterator.return?.()) ?? DONE;
     },
     [Symbol.asyncIterator]() {
       return this;

@@ -124,7 +124,7 @@ export class PortConnection<TControl> implements Connection {
   readonly usefulBurstBytes: number = LINK_CREDIT_BYTES;
   readonly #port: MessagePort;
   readonly #onClose: (reason: string) => void;
-  #batch: (Frames | TControl)[] = [];
+  #outgoingBatch: (Frames | TControl)[] = [];
   #handler: ConnectionHandler | undefined;
   #laneHandler: LaneHandler | undefined;
   readonly #lane: Lane = {
@@ -154,9 +154,9 @@ export class PortConnection<TControl> implements Connection {
 
   /** Posts a control message or frames immediately, together with any queued control messages. */
   post(part: Frames | TControl): void {
-    this.#batch.push(part);
-    this.#port.postMessage(this.#batch);
-    this.#batch = [];
+    this.#outgoingBatch.push(part);
+    this.#port.postMessage(this.#outgoingBatch);
+    this.#outgoingBatch = [];
   }
 
   /**
@@ -164,7 +164,7 @@ export class PortConnection<TControl> implements Connection {
    * Batching pays off because most of the cost of `postMessage` is waking the other thread.
    */
   postWithNext(controlMessage: TControl): void {
-    this.#batch.push(controlMessage);
+    this.#outgoingBatch.push(controlMessage);
   }
 
   /**
@@ -176,9 +176,9 @@ export class PortConnection<TControl> implements Connection {
     onControl: (controlMessage: TReceived) => void,
   ): void {
     if (this.#laneHandler === undefined) this.#handler?.onLane(this.#lane);
-    for (const part of batch) {
-      if (isControlMessage(part)) onControl(part);
-      else this.#laneHandler?.onData(typeof part === 'string' ? Buffer.from(part, 'latin1') : part);
+    for (const batchEntry of batch) {
+      if (isControlMessage(batchEntry)) onControl(batchEntry);
+      else this.#laneHandler?.onData(typeof batchEntry === 'string' ? Buffer.from(batchEntry, 'latin1') : batchEntry);
     }
   }
 

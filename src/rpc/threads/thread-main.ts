@@ -18,16 +18,16 @@ import {
 } from './thread-link.ts';
 import { redirectOutput } from './thread-output.ts';
 
-const setup = workerData as ThreadSetup;
-const { port } = setup;
-redirectOutput(setup.outputBacklog, (controlMessage) => port.postMessage([controlMessage]));
+const threadSetup = workerData as ThreadSetup;
+const { port } = threadSetup;
+redirectOutput(threadSetup.outputBacklog, (controlMessage) => port.postMessage([controlMessage]));
 
 const earlyBatches: MessageBatch<ControlToThread>[] = [];
 // The port is unreferenced while the module loads. If the module awaits a promise that can never
 // settle, the thread then exits instead of hanging.
 port.on('message', receiveWhileLoading).unref();
 await registerTsx();
-const calls = new ThreadCalls(setup, await loadMethods(setup.source));
+const calls = new ThreadCalls(threadSetup, await loadMethods(threadSetup.source));
 port.off('message', receiveWhileLoading);
 port.on('message', (batch) => calls.receive(batch)).ref();
 for (const batch of earlyBatches.splice(0)) calls.receive(batch);
@@ -45,21 +45,22 @@ function receiveWhileLoading(batch: MessageBatch<ControlToThread>): void {
 async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {
   const { default: outer } = await import(url);
   // A module that was compiled to CommonJS has its default export one level down.
-  const exported: unknown = outer?.default ?? outer;
-  const service = (await (typeof exported === 'function' ? exported(data) : exported)) as
+  const defaultExport: unknown = outer?.default ?? outer;
+  const service = (await (typeof defaultExport === 'function' ? defaultExport(data) : defaultExport)) as
     | Partial<ServiceRegistration>
     | undefined;
   if (!Array.isArray(service?.methods)) {
-    const expected = `${name} with its handler, as xService(handler) or implement(handler) returns it, or a function that returns that`;
-    throw new Error(`Expected the default export of ${url} to be ${expected}, got ${describe(service)}`);
+    const expectedText = `${name} with its handler, as xService(handler) or implement(handler) returns it, or a function that returns that`;
+    throw new Error(`Expected the default export of ${url} to be ${expectedText}, got ${describe(service)}`);
   }
-  const served: readonly MethodRegistration[] = service.methods;
+  const servedMethods: readonly MethodRegistration[] = service.methods;
   return methods.map(({ name, kind, fingerprint }) => {
-    const found = served.find(({ method }) => method.name === name);
-    if (found?.method.kind === kind && found.method.fingerprint === fingerprint) return found;
-    const fault = found === undefined ? `has no method ${name}` : `has another definition of ${name}`;
+    const matchingMethod = servedMethods.find(({ method }) => method.name === name);
+    if (matchingMethod?.method.kind === kind && matchingMethod.method.fingerprint === fingerprint)
+      return matchingMethod;
+    const problemText = matchingMethod === undefined ? `has no method ${name}` : `has another definition of ${name}`;
     throw new Error(
-      `The service ${service.name} of ${url} ${fault}: give threaded() the definition that the module implements`,
+      `The service ${service.name} of ${url} ${problemText}: give threaded() the definition that the module implements`,
     );
   });
 }
@@ -69,20 +70,22 @@ async function loadMethods({ name, url, data, methods }: ServiceSource): Promise
  * loaders of the process, but before Node.js 22.14, tsx registers itself only in the main thread.
  */
 async function registerTsx(): Promise<void> {
-  const flags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
-  const loader = flags
+  const nodeFlags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
+  const loaderSpecifier = nodeFlags
     .map((flag) => flag.replace(/^--[\w-]+=/u, ''))
     .find((flag) => /^tsx(?:\/|$)|[\\/]tsx[\\/]dist[\\/]/u.test(flag));
-  if (loader === undefined) return;
+  if (loaderSpecifier === undefined) return;
   const require = createRequire(
-    isAbsolute(loader) || loader.startsWith('file:') ? loader : join(process.cwd(), 'index.js'),
+    isAbsolute(loaderSpecifier) || loaderSpecifier.startsWith('file:')
+      ? loaderSpecifier
+      : join(process.cwd(), 'index.js'),
   );
   require('tsx/cjs/api').register();
   // The ESM API is imported by its path, because `require` would load its CommonJS build, which
   // cannot find the loader hooks.
-  const manifest = require.resolve('tsx/package.json');
-  const api = await import(
-    new URL(require(manifest).exports['./esm/api'].import.default, pathToFileURL(manifest)).href
+  const manifestPath = require.resolve('tsx/package.json');
+  const tsxApi = await import(
+    new URL(require(manifestPath).exports['./esm/api'].import.default, pathToFileURL(manifestPath)).href
   );
-  api.register();
+  tsxApi.register();
 }

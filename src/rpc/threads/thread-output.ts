@@ -25,24 +25,28 @@ export function createBacklog(): Int32Array {
  * blocks while the backlog is too large, like a process that writes to a full pipe.
  */
 export function redirectOutput(backlog: Int32Array, post: (message: OutputMessage) => void): void {
-  for (const stream of ['stdout', 'stderr'] as const) {
-    const send = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
+  for (const streamName of ['stdout', 'stderr'] as const) {
+    const sendChunk = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
       // The bytes are copied, because posting a view would clone its whole underlying buffer.
       const bytes = new Uint8Array(typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk);
-      for (let size = Atomics.load(backlog, 0); size > MAX_BACKLOG_BYTES; size = Atomics.load(backlog, 0))
-        Atomics.wait(backlog, 0, size);
+      for (
+        let backlogBytes = Atomics.load(backlog, 0);
+        backlogBytes > MAX_BACKLOG_BYTES;
+        backlogBytes = Atomics.load(backlog, 0)
+      )
+        Atomics.wait(backlog, 0, backlogBytes);
       Atomics.add(backlog, 0, bytes.length + WRITE_OVERHEAD_BYTES);
-      post({ kind: 'output', stream, bytes });
+      post({ kind: 'output', stream: streamName, bytes });
     };
     // The existing stream objects are patched instead of replaced, because the console or a
     // preloaded logger may already hold references to them.
-    const writable: Writable = process[stream];
+    const writable: Writable = process[streamName];
     writable._write = (chunk, encoding, done) => {
-      send(chunk, encoding);
+      sendChunk(chunk, encoding);
       done();
     };
     writable._writev = (chunks, done) => {
-      for (const { chunk, encoding } of chunks) send(chunk, encoding);
+      for (const { chunk, encoding } of chunks) sendChunk(chunk, encoding);
       done();
     };
   }
@@ -65,12 +69,12 @@ export function writeOutput({ stream, bytes }: OutputMessage, backlog: Int32Arra
 
 function nextDrain(writable: Writable): Promise<void> {
   return new Promise((resolve) => {
-    const end = (): void => {
-      writable.off('drain', end).off('close', end);
+    const endWait = (): void => {
+      writable.off('drain', endWait).off('close', endWait);
       DRAIN_PROMISES.delete(writable);
       resolve();
     };
-    writable.on('drain', end).on('close', end);
+    writable.on('drain', endWait).on('close', endWait);
   });
 }
 

@@ -1,12 +1,12 @@
 import { explain } from '../../base/errors/explain.ts';
-import { RpcError, relayRefusal } from '../../base/errors/rpc-error.ts';
+import { createRelayRefusal, RpcError } from '../../base/errors/rpc-error.ts';
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
 import { systemClock, systemRandom } from '../../base/system/system-clock.ts';
 import { onAbort } from '../../base/util/abort.ts';
 import { type BackoffSettings, backoffMs, waitFor } from '../../base/util/wait.ts';
 import type { CallLimit } from '../engine/call-limit.ts';
 import type { MethodOwner } from '../service.ts';
-import { EXIT_MS, ServiceThread, type ThreadRequest } from './service-thread.ts';
+import { MIN_EXIT_WAIT_MS, ServiceThread, type ThreadRequest } from './service-thread.ts';
 import type { ServiceSource } from './thread-link.ts';
 
 export interface ThreadPoolOptions {
@@ -36,9 +36,9 @@ export class ThreadPool {
   readonly #server: Pick<MethodOwner, 'runtime' | 'settings'>;
   readonly #onChange: () => void;
   readonly #threads = new Set<ServiceThread>();
-  readonly #restarts = new Set<ScheduledTask>();
+  readonly #restartTimers = new Set<ScheduledTask>();
   /** One callback for each call that waits for a thread. The callback makes the call try again. */
-  readonly #waiting = new Set<() => void>();
+  readonly #waitingCalls = new Set<() => void>();
   /**
    * While this is set, a call for which no thread is ready fails with this error instead of
    * waiting.
@@ -51,13 +51,13 @@ export class ThreadPool {
     this.#options = options;
     this.#server = server;
     this.#onChange = onChange;
-    for (let remaining = options.threads; remaining > 0; remaining--) this.#start(0);
+    for (let threadsToStart = options.threads; threadsToStart > 0; threadsToStart--) this.#startThread(0);
   }
 
   /** The reason why the service is not ready, or undefined if it is ready. */
   get notReadyReason(): 'loading' | 'stuck' | undefined {
     const threads = [...this.#threads];
-    if (this.#choose() === undefined)
+    if (this.#chooseThread() === undefined)
       return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
     // A handler that awaits forever does not block its thread, but it keeps its slot. The service
     // is stuck if such handlers hold its whole capacity.
@@ -73,11 +73,11 @@ export class ThreadPool {
    * @throws RpcError
    */
   call(request: ThreadRequest): unknown {
-    const retry = (): unknown => this.call(request);
-    const thread = this.#choose();
-    if (thread !== undefined) return thread.call(request, retry);
+    const retryCall = (): unknown => this.call(request);
+    const thread = this.#chooseThread();
+    if (thread !== undefined) return thread.call(request, retryCall);
     if (this.#failure !== undefined) throw this.#failure;
-    return this.#waitForChange(request.context.signal).then(retry);
+    return this.#waitForChange(request.context.signal).then(retryCall);
   }
 
   /**
@@ -87,26 +87,28 @@ export class ThreadPool {
    */
   async close(graceMs: number, exitMs: number = graceMs): Promise<void> {
     const clock = systemClock;
-    const exitsAt = clock.now() + exitMs;
-    const endsAt = clock.now() + graceMs;
-    const isBusy = (): boolean => this.#waiting.size > 0 || [...this.#threads].some(({ load }) => load > 0);
-    while (isBusy() && clock.now() < endsAt) await waitFor(undefined, { clock, ms: IDLE_CHECK_MS });
+    const exitDeadlineAt = clock.now() + exitMs;
+    const graceEndsAt = clock.now() + graceMs;
+    const isBusy = (): boolean => this.#waitingCalls.size > 0 || [...this.#threads].some(({ load }) => load > 0);
+    while (isBusy() && clock.now() < graceEndsAt) await waitFor(undefined, { clock, ms: IDLE_CHECK_MS });
     this.#isClosed = true;
-    this.#failure = relayRefusal('The server is closing', { retryAfterMs: RESTART_BACKOFF.firstMs });
-    for (const restart of this.#restarts) restart.cancel();
-    const remainingExitMs = Math.max(EXIT_MS, Math.min(exitsAt - clock.now(), MAX_EXIT_MS));
-    const ended = Promise.all(
-      [...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? remainingExitMs : EXIT_MS)),
+    this.#failure = createRelayRefusal('The server is closing', { retryAfterMs: RESTART_BACKOFF.firstMs });
+    for (const restartTimer of this.#restartTimers) restartTimer.cancel();
+    const remainingExitMs = Math.max(MIN_EXIT_WAIT_MS, Math.min(exitDeadlineAt - clock.now(), MAX_EXIT_MS));
+    const threadsEnded = Promise.all(
+      [...this.#threads].map((thread) =>
+        thread.end(thread.isReady && thread.load === 0 ? remainingExitMs : MIN_EXIT_WAIT_MS),
+      ),
     );
-    this.#changed();
-    await ended;
+    this.#notifyChange();
+    await threadsEnded;
   }
 
-  #choose(): ServiceThread | undefined {
-    let best: ServiceThread | undefined;
+  #chooseThread(): ServiceThread | undefined {
+    let bestThread: ServiceThread | undefined;
     for (const thread of this.#threads)
-      if (thread.isReady && (best === undefined || thread.load < best.load)) best = thread;
-    return best;
+      if (thread.isReady && (bestThread === undefined || thread.load < bestThread.load)) bestThread = thread;
+    return bestThread;
   }
 
   #waitForChange(signal: AbortSignal): Promise<void> {
@@ -117,10 +119,10 @@ export class ThreadPool {
         resolve();
       };
       const removeAbortListener = onAbort(signal, () => {
-        this.#waiting.delete(retryCall);
+        this.#waitingCalls.delete(retryCall);
         reject(signal.reason);
       });
-      this.#waiting.add(retryCall);
+      this.#waitingCalls.add(retryCall);
     });
   }
 
@@ -128,7 +130,7 @@ export class ThreadPool {
    * Starts a thread. `failures` is the number of consecutive threads that have failed before this
    * one.
    */
-  #start(failures: number): void {
+  #startThread(failures: number): void {
     const { main, source, replaceStuckAfterMs } = this.#options;
     const { runtime, settings } = this.#server;
     let readyAt: number | undefined;
@@ -138,17 +140,18 @@ export class ThreadPool {
         onReady: () => {
           readyAt = systemClock.now();
           this.#failure = undefined;
-          this.#changed();
+          this.#notifyChange();
         },
-        onChange: () => this.#changed(),
+        onChange: () => this.#notifyChange(),
         onEnded: (reason) => {
           this.#threads.delete(thread);
           const hasLoaded = readyAt !== undefined;
-          const hasServed = thread.hasResponded || (readyAt !== undefined && systemClock.now() - readyAt >= STABLE_MS);
+          const hasServed =
+            thread.hasResponded || (readyAt !== undefined && systemClock.now() - readyAt >= STABLE_UPTIME_MS);
           if (this.#isClosed) this.#logFailedExit(reason);
           else if (thread.isReplaced) this.#startAfter(0, { failures: 0, hasLoaded });
-          else this.#restart(reason, { failures: hasServed ? 1 : failures + 1, hasLoaded });
-          this.#changed();
+          else this.#restartThread(reason, { failures: hasServed ? 1 : failures + 1, hasLoaded });
+          this.#notifyChange();
         },
       },
     );
@@ -161,45 +164,50 @@ export class ThreadPool {
    */
   #logFailedExit(reason: unknown): void {
     if (typeof reason === 'string') return;
-    const fields = { service: this.#options.source.name, error: explain(reason) };
-    this.#server.runtime.logger.error('the thread of a service failed while it was closing', fields);
+    const logFields = { service: this.#options.source.name, error: explain(reason) };
+    this.#server.runtime.logger.error('the thread of a service failed while it was closing', logFields);
   }
 
-  #restart(reason: unknown, { failures, hasLoaded }: Restart): void {
+  #restartThread(reason: unknown, { failures, hasLoaded }: RestartState): void {
     const { name, url } = this.#options.source;
-    const restartMs = Math.round(backoffMs(failures, RESTART_BACKOFF, systemRandom));
+    const restartDelayMs = Math.round(backoffMs(failures, RESTART_BACKOFF, systemRandom));
     const message = hasLoaded ? 'the thread of a service crashed' : 'the module of a threaded service failed to load';
-    this.#server.runtime.logger.error(message, { service: name, module: url, restartMs, error: explain(reason) });
-    if (!hasLoaded && this.#choose() === undefined)
-      this.#failure = relayRefusal(`The module of ${name} failed to load; the server's log says why`, {
-        retryAfterMs: restartMs,
+    this.#server.runtime.logger.error(message, {
+      service: name,
+      module: url,
+      restartMs: restartDelayMs,
+      error: explain(reason),
+    });
+    if (!hasLoaded && this.#chooseThread() === undefined)
+      this.#failure = createRelayRefusal(`The module of ${name} failed to load; the server's log says why`, {
+        retryAfterMs: restartDelayMs,
       });
-    this.#startAfter(restartMs, { failures, hasLoaded });
+    this.#startAfter(restartDelayMs, { failures, hasLoaded });
   }
 
-  #startAfter(restartMs: number, { failures, hasLoaded }: Restart): void {
-    const start = (): void => {
-      this.#restarts.delete(restart);
+  #startAfter(restartMs: number, { failures, hasLoaded }: RestartState): void {
+    const startReplacement = (): void => {
+      this.#restartTimers.delete(restartTimer);
       try {
-        this.#start(failures);
+        this.#startThread(failures);
       } catch (error) {
         // The system has no resources for another thread.
-        this.#restart(RpcError.from(error), { failures: failures + 1, hasLoaded: false });
-        this.#changed();
+        this.#restartThread(RpcError.from(error), { failures: failures + 1, hasLoaded: false });
+        this.#notifyChange();
       }
     };
-    const restart = systemClock.schedule(restartMs, start, { unref: !hasLoaded });
-    this.#restarts.add(restart);
+    const restartTimer = systemClock.schedule(restartMs, startReplacement, { unref: !hasLoaded });
+    this.#restartTimers.add(restartTimer);
   }
 
-  #changed(): void {
+  #notifyChange(): void {
     this.#onChange();
-    for (const retryCall of this.#waiting) retryCall();
-    this.#waiting.clear();
+    for (const retryCall of this.#waitingCalls) retryCall();
+    this.#waitingCalls.clear();
   }
 }
 
-interface Restart {
+interface RestartState {
   /** How many threads in a row have failed. */
   readonly failures: number;
   /** Whether the thread that failed last had loaded the module. */
@@ -210,7 +218,7 @@ interface Restart {
  * If a thread was ready for this long, or has responded to a call, its crash does not count as a
  * failed start, and the restart backoff is reset.
  */
-const STABLE_MS = 1_000;
+const STABLE_UPTIME_MS = 1_000;
 const RESTART_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 30_000, jitter: 0.2 };
 const IDLE_CHECK_MS = 20;
 /**

@@ -78,14 +78,14 @@ export function threaded(
   const { threads = 1, capacity, data, replaceStuckAfterMs = Number.POSITIVE_INFINITY } = options;
   expectInteger('threads', threads, 1);
   if (replaceStuckAfterMs !== Number.POSITIVE_INFINITY) expectInteger('replaceStuckAfterMs', replaceStuckAfterMs, 1);
-  const url = findModule(toUrl(module));
+  const moduleUrl = findModule(toUrl(module));
   const service = new ThreadedService({
     threads,
     replaceStuckAfterMs,
-    main: findThreadMain(url),
+    main: findThreadMain(moduleUrl),
     source: {
       name,
-      url: url.href,
+      url: moduleUrl.href,
       data: copyData(data),
       methods: methods.map(({ method: { name, kind, fingerprint } }) => ({ name, kind, fingerprint })),
     },
@@ -119,14 +119,14 @@ class ThreadedService {
   }
 
   attach(server: MethodOwner): (graceMs: number, exitMs?: number) => Promise<void> {
-    const attached: AttachedServer = { server, notReadyReason: undefined, releaseHealth: undefined };
+    const attachedServer: AttachedServer = { server, notReadyReason: undefined, releaseHealth: undefined };
     this.#pool ??= new ThreadPool(this.#options, server, () => this.#updateHealth());
-    this.#attachedServers.add(attached);
+    this.#attachedServers.add(attachedServer);
     this.#updateHealth();
     return async (graceMs, exitMs) => {
       const pool = this.#pool;
-      this.#attachedServers.delete(attached);
-      attached.releaseHealth?.();
+      this.#attachedServers.delete(attachedServer);
+      attachedServer.releaseHealth?.();
       if (this.#attachedServers.size > 0) return;
       this.#pool = undefined;
       await pool?.close(graceMs, exitMs);
@@ -135,12 +135,13 @@ class ThreadedService {
 
   #updateHealth(): void {
     const notReadyReason = this.#pool?.notReadyReason;
-    for (const attached of this.#attachedServers) {
-      if (attached.notReadyReason === notReadyReason) continue;
-      const releaseFormer = attached.releaseHealth;
-      attached.notReadyReason = notReadyReason;
-      attached.releaseHealth = notReadyReason && attached.server.health.hold(this.#options.source.name, notReadyReason);
-      releaseFormer?.();
+    for (const attachedServer of this.#attachedServers) {
+      if (attachedServer.notReadyReason === notReadyReason) continue;
+      const releaseFormerHold = attachedServer.releaseHealth;
+      attachedServer.notReadyReason = notReadyReason;
+      attachedServer.releaseHealth =
+        notReadyReason && attachedServer.server.health.hold(this.#options.source.name, notReadyReason);
+      releaseFormerHold?.();
     }
   }
 }
@@ -161,11 +162,12 @@ interface AttachedServer {
 function relayMethod(registration: MethodRegistration, service: ThreadedService): MethodRegistration {
   const { kind, method } = registration;
   const { error: _, ...described } = method;
-  const inThread: AnyMethod = rawMethod(method.name, kind);
+  const threadMethod: AnyMethod = rawMethod(method.name, kind);
   return {
     ...registration,
     method: { ...described, request: bytesCodec, response: bytesCodec },
-    handle: (request: unknown, context: HandlerContext) => service.pool.call({ method: inThread, request, context }),
+    handle: (request: unknown, context: HandlerContext) =>
+      service.pool.call({ method: threadMethod, request, context }),
     host: {
       attach: (server) => service.attach(server),
       adapt: (interceptors) => withDecodedMessages(method, interceptors),
@@ -177,16 +179,20 @@ function relayMethod(registration: MethodRegistration, service: ThreadedService)
 function describeService(definition: ServiceDefinition): ServiceRegistration {
   // Only the method descriptors are needed, so the service is built with a dummy handler that
   // appears to have every method. The dummy is never called.
-  const handler = new Proxy({}, { get: () => () => undefined }) as never;
-  const isDefined = typeof definition === 'object' && definition !== null && 'implement' in definition;
+  const stubHandler = new Proxy({}, { get: () => () => undefined }) as never;
+  const isDefinedService = typeof definition === 'object' && definition !== null && 'implement' in definition;
   const service =
-    typeof definition === 'function' ? definition(handler) : isDefined ? definition.implement(handler) : definition;
+    typeof definition === 'function'
+      ? definition(stubHandler)
+      : isDefinedService
+        ? definition.implement(stubHandler)
+        : definition;
   if (typeof service?.name === 'string' && Array.isArray(service.methods)) return service;
-  const expected =
+  const expectedText =
     "a generated function such as chatService or the result of defineService, as in threaded(chatService, new URL('./model.js', import.meta.url))";
   throw invalidArgument(
     'the first argument of threaded',
-    expected,
+    expectedText,
     definition instanceof URL ? definition.href : definition,
   );
 }

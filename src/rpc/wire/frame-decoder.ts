@@ -20,14 +20,14 @@ import {
  * fragments anyway.
  */
 export class FrameDecoder {
-  readonly #sink: (frame: Frame) => void;
+  readonly #onFrame: (frame: Frame) => void;
   readonly #frame: Frame = {
     type: 0,
     flags: 0,
     callId: 0,
     isBorrowed: false,
     charge: 0,
-    bytes: EMPTY,
+    bytes: EMPTY_BUFFER,
     start: 0,
     end: 0,
   };
@@ -35,7 +35,7 @@ export class FrameDecoder {
    * The buffer that collects a frame that spans chunks. It has the size of a header until the
    * frame's length is known.
    */
-  #partial: Buffer = EMPTY;
+  #partialFrame: Buffer = EMPTY_BUFFER;
   #partialLength = 0;
   /**
    * How many bytes are still missing from a fragment that is being delivered in pieces. `#frame`
@@ -53,19 +53,19 @@ export class FrameDecoder {
    */
   #continuedCallId = -1;
   /**
-   * Whether `#partial` holds the remainder of a fragment whose first piece was already delivered.
-   * That piece has paid the fixed credit charge per frame.
+   * Whether `#partialFrame` holds the remainder of a fragment whose first piece was already
+   * delivered. That piece has paid the fixed credit charge per frame.
    */
   #isFragmentRest = false;
   /** True while the decoder is paused, and also after it was stopped. */
   #isPaused = false;
-  #stopped = false;
+  #isStopped = false;
   /**
-   * The chunks that were pushed while the decoder was paused. They are decoded after `#unread`,
-   * which is the rest of the chunk during which the pause began.
+   * The chunks that were pushed while the decoder was paused. They are decoded after
+   * `#unreadInput`, which is the rest of the chunk during which the pause began.
    */
-  #waiting: Queue<WaitingInput> | undefined;
-  #unread: WaitingInput | undefined;
+  #waitingInputs: Queue<WaitingInput> | undefined;
+  #unreadInput: WaitingInput | undefined;
   #waitingBytes = 0;
 
   /**
@@ -73,7 +73,7 @@ export class FrameDecoder {
    * returning.
    */
   constructor(sink: (frame: Frame) => void) {
-    this.#sink = sink;
+    this.#onFrame = sink;
   }
 
   /**
@@ -81,17 +81,17 @@ export class FrameDecoder {
    * this method.
    */
   stop(): void {
-    this.#stopped = true;
+    this.#isStopped = true;
     this.#isPaused = true;
-    this.#partial = EMPTY;
-    this.#unread = undefined;
-    this.#waiting = undefined;
+    this.#partialFrame = EMPTY_BUFFER;
+    this.#unreadInput = undefined;
+    this.#waitingInputs = undefined;
     this.#waitingBytes = 0;
   }
 
   /** The bytes of memory held by input that is waiting for the decoder to resume. */
   get heldBytes(): number {
-    return this.#waitingBytes + (this.#unread?.bytes.buffer.byteLength ?? 0);
+    return this.#waitingBytes + (this.#unreadInput?.bytes.buffer.byteLength ?? 0);
   }
 
   get isPaused(): boolean {
@@ -111,13 +111,13 @@ export class FrameDecoder {
    * returns a description of a protocol violation, if there is one.
    */
   resume(): string | undefined {
-    this.#isPaused = this.#stopped;
+    this.#isPaused = this.#isStopped;
     while (!this.#isPaused) {
-      const input = this.#unread ?? this.#waiting?.shift();
+      const input = this.#unreadInput ?? this.#waitingInputs?.shift();
       if (input === undefined) return undefined;
-      if (this.#unread === undefined) this.#waitingBytes -= waitingBytesOf(input);
+      if (this.#unreadInput === undefined) this.#waitingBytes -= waitingBytesOf(input);
       else if (input.bytes.length === 0) return this.#failDetached();
-      this.#unread = undefined;
+      this.#unreadInput = undefined;
       const violation = this.#decodeChunk(input.bytes, input.isPooled);
       if (input.isPooled) releaseToBufferPool(input.bytes);
       if (violation !== undefined) return violation;
@@ -144,8 +144,8 @@ export class FrameDecoder {
 
   #decodeChunk(chunk: Buffer, isBorrowed: boolean): string | undefined {
     let position = 0;
-    let copies = 0;
-    const size = chunk.length;
+    let smallCopyCount = 0;
+    const chunkLength = chunk.length;
     this.#frame.isBorrowed = isBorrowed;
     if (this.#fragmentBytesLeft > 0) {
       position = this.#continueFragment(chunk);
@@ -157,44 +157,44 @@ export class FrameDecoder {
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
       const needsCopy = isBorrowed && !this.#isFragment(chunk, position);
-      const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
-      const isSmallCopy = needsCopy && length < LARGE_FRAME_BYTES;
-      if (isSmallCopy && ++copies > MAX_SINGLE_COPIES)
+      const payloadLength = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
+      const isSmallCopy = needsCopy && payloadLength < LARGE_FRAME_BYTES;
+      if (isSmallCopy && ++smallCopyCount > MAX_SINGLE_COPIES)
         return this.#decodeChunk(Buffer.from(chunk.subarray(position)), false);
-      if (length > MAX_FRAME_PAYLOAD_BYTES) {
-        this.#frame.end = length;
+      if (payloadLength > MAX_FRAME_PAYLOAD_BYTES) {
+        this.#frame.end = payloadLength;
         return this.#failTooLong();
       }
-      const next = position + FRAME_HEADER_BYTES + length;
-      if (next > chunk.length) {
+      const frameEnd = position + FRAME_HEADER_BYTES + payloadLength;
+      if (frameEnd > chunk.length) {
         if (!this.#canDeliverInPieces(chunk, position)) break;
-        this.#fragmentBytesLeft = next - chunk.length;
+        this.#fragmentBytesLeft = frameEnd - chunk.length;
         this.#emit(chunk, position, chunk.length);
         return this.#dropChunk();
       }
-      if (needsCopy) this.#emitCopy(copyFrame(chunk.subarray(position, next)));
-      else this.#emit(chunk, position, next);
-      position = next;
+      if (needsCopy) this.#emitCopy(copyFrame(chunk.subarray(position, frameEnd)));
+      else this.#emit(chunk, position, frameEnd);
+      position = frameEnd;
     }
-    if (chunk.length < size && position < size) return this.#failDetached();
-    if (position < chunk.length && !this.#stopped) {
-      const rest = chunk.subarray(position);
-      if (this.#isPaused) this.#unread = toWaitingInput(rest, isBorrowed);
+    if (chunk.length < chunkLength && position < chunkLength) return this.#failDetached();
+    if (position < chunk.length && !this.#isStopped) {
+      const remainingBytes = chunk.subarray(position);
+      if (this.#isPaused) this.#unreadInput = toWaitingInput(remainingBytes, isBorrowed);
       else this.#bufferPartialFrame(chunk, position);
     }
     return this.#dropChunk();
   }
 
   #enqueue(input: WaitingInput): undefined {
-    if (this.#stopped) return;
-    this.#waiting ??= new Queue();
-    this.#waiting.push(input);
+    if (this.#isStopped) return;
+    this.#waitingInputs ??= new Queue();
+    this.#waitingInputs.push(input);
     this.#waitingBytes += waitingBytesOf(input);
   }
 
   /** Drops the reference to the last chunk, so that an idle lane keeps no input in memory. */
   #dropChunk(): undefined {
-    this.#frame.bytes = EMPTY;
+    this.#frame.bytes = EMPTY_BUFFER;
     return undefined;
   }
 
@@ -220,7 +220,7 @@ export class FrameDecoder {
     frame.end = end;
     frame.charge = end - frame.start + MESSAGE_CHARGE_BYTES;
     if (this.#isFragmentRest) this.#endFragmentRest();
-    this.#sink(frame);
+    this.#onFrame(frame);
   }
 
   #recordMessageFrame(frame: Frame): void {
@@ -252,16 +252,16 @@ export class FrameDecoder {
    */
   #continueFragment(chunk: Buffer): number {
     const frame = this.#frame;
-    const size = Math.min(this.#fragmentBytesLeft, chunk.length);
-    if (size < this.#fragmentBytesLeft && size < MIN_PIECE_BYTES) return this.#bufferFragmentRest(chunk);
-    this.#fragmentBytesLeft -= size;
+    const pieceLength = Math.min(this.#fragmentBytesLeft, chunk.length);
+    if (pieceLength < this.#fragmentBytesLeft && pieceLength < MIN_PIECE_BYTES) return this.#bufferFragmentRest(chunk);
+    this.#fragmentBytesLeft -= pieceLength;
     if (this.#fragmentBytesLeft === 0) frame.flags = this.#fragmentFlags;
     frame.bytes = chunk;
     frame.start = 0;
-    frame.end = size;
-    frame.charge = size;
-    this.#sink(frame);
-    return size;
+    frame.end = pieceLength;
+    frame.charge = pieceLength;
+    this.#onFrame(frame);
+    return pieceLength;
   }
 
   /**
@@ -270,13 +270,13 @@ export class FrameDecoder {
    */
   #bufferFragmentRest(chunk: Buffer): number {
     const { type, callId } = this.#frame;
-    const partial = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES + this.#fragmentBytesLeft);
-    partial.writeUInt16LE(this.#fragmentBytesLeft, 0);
-    partial[2] = type;
-    partial[3] = this.#fragmentFlags;
-    partial.writeUInt32LE(callId, 4);
-    this.#partial = partial;
-    this.#partialLength = FRAME_HEADER_BYTES + chunk.copy(partial, FRAME_HEADER_BYTES);
+    const partialFrame = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES + this.#fragmentBytesLeft);
+    partialFrame.writeUInt16LE(this.#fragmentBytesLeft, 0);
+    partialFrame[2] = type;
+    partialFrame[3] = this.#fragmentFlags;
+    partialFrame.writeUInt32LE(callId, 4);
+    this.#partialFrame = partialFrame;
+    this.#partialLength = FRAME_HEADER_BYTES + chunk.copy(partialFrame, FRAME_HEADER_BYTES);
     this.#fragmentBytesLeft = 0;
     this.#isFragmentRest = true;
     return chunk.length;
@@ -288,12 +288,12 @@ export class FrameDecoder {
   }
 
   #bufferPartialFrame(chunk: Buffer, position: number): void {
-    const rest = chunk.length - position;
-    const hasHeader = rest >= FRAME_HEADER_BYTES;
-    const size = hasHeader ? FRAME_HEADER_BYTES + chunk.readUInt16LE(position) : FRAME_HEADER_BYTES;
-    this.#partial = Buffer.allocUnsafeSlow(size);
-    chunk.copy(this.#partial, 0, position);
-    this.#partialLength = rest;
+    const bytesLeft = chunk.length - position;
+    const hasHeader = bytesLeft >= FRAME_HEADER_BYTES;
+    const frameLength = hasHeader ? FRAME_HEADER_BYTES + chunk.readUInt16LE(position) : FRAME_HEADER_BYTES;
+    this.#partialFrame = Buffer.allocUnsafeSlow(frameLength);
+    chunk.copy(this.#partialFrame, 0, position);
+    this.#partialLength = bytesLeft;
   }
 
   /**
@@ -306,29 +306,29 @@ export class FrameDecoder {
       position = this.#fillPartial(chunk, 0, FRAME_HEADER_BYTES);
       if (this.#partialLength < FRAME_HEADER_BYTES) return position;
     }
-    const length = this.#partial.readUInt16LE(0);
-    if (length > MAX_FRAME_PAYLOAD_BYTES) {
-      this.#frame.end = length;
+    const payloadLength = this.#partialFrame.readUInt16LE(0);
+    if (payloadLength > MAX_FRAME_PAYLOAD_BYTES) {
+      this.#frame.end = payloadLength;
       return -1;
     }
-    const size = FRAME_HEADER_BYTES + length;
-    if (this.#partial.length < size) {
-      const whole = Buffer.allocUnsafeSlow(size);
-      this.#partial.copy(whole, 0, 0, this.#partialLength);
-      this.#partial = whole;
+    const frameLength = FRAME_HEADER_BYTES + payloadLength;
+    if (this.#partialFrame.length < frameLength) {
+      const wholeFrame = Buffer.allocUnsafeSlow(frameLength);
+      this.#partialFrame.copy(wholeFrame, 0, 0, this.#partialLength);
+      this.#partialFrame = wholeFrame;
     }
-    position = this.#fillPartial(chunk, position, size);
-    if (this.#partialLength < size) return position;
-    const whole = this.#partial;
-    this.#partial = EMPTY;
+    position = this.#fillPartial(chunk, position, frameLength);
+    if (this.#partialLength < frameLength) return position;
+    const wholeFrame = this.#partialFrame;
+    this.#partialFrame = EMPTY_BUFFER;
     this.#partialLength = 0;
-    this.#emitCopy(whole);
+    this.#emitCopy(wholeFrame);
     return position;
   }
 
   #fillPartial(chunk: Buffer, position: number, upTo: number): number {
     const copiedBytes = Math.min(upTo - this.#partialLength, chunk.length - position);
-    chunk.copy(this.#partial, this.#partialLength, position, position + copiedBytes);
+    chunk.copy(this.#partialFrame, this.#partialLength, position, position + copiedBytes);
     this.#partialLength += copiedBytes;
     return position + copiedBytes;
   }
@@ -366,8 +366,8 @@ interface WaitingInput {
 function toWaitingInput(bytes: Buffer, isBorrowed: boolean): WaitingInput {
   if (!isBorrowed) return { bytes, isPooled: false };
   if (bytes.length < MIN_POOLED_BYTES) return { bytes: Buffer.from(bytes), isPooled: false };
-  const pooled = takePooledBuffer(bytes.length);
-  return { bytes: pooled.subarray(0, bytes.copy(pooled)), isPooled: true };
+  const pooledBuffer = takePooledBuffer(bytes.length);
+  return { bytes: pooledBuffer.subarray(0, bytes.copy(pooledBuffer)), isPooled: true };
 }
 
 function waitingBytesOf({ bytes, isPooled }: WaitingInput): number {
@@ -380,9 +380,9 @@ function waitingBytesOf({ bytes, isPooled }: WaitingInput): number {
  */
 function copyFrame(frame: Buffer): Buffer {
   if (frame.length < LARGE_FRAME_BYTES) return Buffer.from(frame);
-  const copy = Buffer.allocUnsafeSlow(frame.length);
-  copy.set(frame);
-  return copy;
+  const frameCopy = Buffer.allocUnsafeSlow(frame.length);
+  frameCopy.set(frame);
+  return frameCopy;
 }
 
 function callIdAt(chunk: Buffer, position: number): number {
@@ -408,4 +408,4 @@ const MAX_SINGLE_COPIES = 6;
  */
 const LARGE_FRAME_BYTES = 8_192;
 
-const EMPTY = Buffer.alloc(0);
+const EMPTY_BUFFER = Buffer.alloc(0);

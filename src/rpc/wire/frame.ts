@@ -194,9 +194,9 @@ export class FrameBuffer {
    */
   finish(start: number): void {
     const { buffer, position } = this.writer;
-    const length = position - start - FRAME_HEADER_BYTES;
-    buffer[start] = length;
-    buffer[start + 1] = length >>> 8;
+    const payloadLength = position - start - FRAME_HEADER_BYTES;
+    buffer[start] = payloadLength;
+    buffer[start + 1] = payloadLength >>> 8;
   }
 
   /** Sets flags of the frame that began at `start`. */
@@ -215,12 +215,12 @@ export class FrameBuffer {
       this.#moveToSlab();
       return bytes;
     }
-    const copy =
+    const bytesCopy =
       bytes.length < MIN_POOLED_BYTES
         ? Buffer.allocUnsafeSlow(bytes.length)
         : takePooledBuffer(bytes.length).subarray(0, bytes.length);
-    copy.set(bytes);
-    return copy;
+    bytesCopy.set(bytes);
+    return bytesCopy;
   }
 
   /**
@@ -241,13 +241,13 @@ export class FrameBuffer {
    */
   #moveToSlab(): Buffer {
     const { writer } = this;
-    const pending = writer.buffer.subarray(this.#pendingStart, writer.position);
+    const pendingBytes = writer.buffer.subarray(this.#pendingStart, writer.position);
     if (writer.position > this.#slab.length) {
       this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
       this.#pendingStart = 0;
     }
-    writer.moveTo(this.#slab, this.#pendingStart + pending.copy(this.#slab, this.#pendingStart));
-    return pending;
+    writer.moveTo(this.#slab, this.#pendingStart + pendingBytes.copy(this.#slab, this.#pendingStart));
+    return pendingBytes;
   }
 
   /**
@@ -270,12 +270,12 @@ export class FrameBuffer {
   take(): Buffer {
     const { writer } = this;
     const { buffer, position } = writer;
-    const view = buffer.subarray(this.#pendingStart, position);
-    if (buffer.length > MAX_SLAB_BYTES) return this.#takeFromGrownBuffer(view);
+    const pendingBytes = buffer.subarray(this.#pendingStart, position);
+    if (buffer.length > MAX_SLAB_BYTES) return this.#takeFromGrownBuffer(pendingBytes);
     this.#slab = buffer;
     this.#pendingStart = position;
     if (buffer.length - position < buffer.length >> 2) this.#beginSlab();
-    return view;
+    return pendingBytes;
   }
 
   /**
@@ -284,13 +284,13 @@ export class FrameBuffer {
    * sixteenth of the buffer is copied.
    */
   #takeFromGrownBuffer(view: Buffer): Buffer {
-    const large = this.writer.buffer;
+    const grownBuffer = this.writer.buffer;
     this.#returnToSlab();
-    if (view.length >= large.length >> 4) return view;
-    const copy = Buffer.allocUnsafeSlow(view.length);
-    view.copy(copy);
-    releaseToBufferPool(large);
-    return copy;
+    if (view.length >= grownBuffer.length >> 4) return view;
+    const bytesCopy = Buffer.allocUnsafeSlow(view.length);
+    view.copy(bytesCopy);
+    releaseToBufferPool(grownBuffer);
+    return bytesCopy;
   }
 
   /**

@@ -59,7 +59,7 @@ export interface HelloMethod {
 }
 
 export function writeHello(hello: Hello, writer: ByteWriter): void {
-  writer.writeUint32(MAGIC);
+  writer.writeUint32(HELLO_MAGIC);
   writer.writeUint8(hello.minVersion);
   writer.writeUint8(hello.maxVersion);
   writer.writeVarint(hello.clusterName === undefined ? hello.features : hello.features | HAS_CLUSTER_NAME);
@@ -78,14 +78,14 @@ export function writeHello(hello: Hello, writer: ByteWriter): void {
  */
 export function writeHelloFrames(hello: Hello, out: FrameBuffer): void {
   const { writer } = out;
-  const start = out.begin(FrameType.HELLO, 0, 0);
+  const frameStart = out.begin(FrameType.HELLO, 0, 0);
   writeHello(hello, writer);
-  const payload = Buffer.from(writer.buffer.subarray(start + FRAME_HEADER_BYTES, writer.position));
-  writer.position = start;
+  const payload = Buffer.from(writer.buffer.subarray(frameStart + FRAME_HEADER_BYTES, writer.position));
+  writer.position = frameStart;
   for (let offset = 0; offset < payload.length; offset += MAX_FRAME_PAYLOAD_BYTES) {
-    const end = Math.min(offset + MAX_FRAME_PAYLOAD_BYTES, payload.length);
-    const frame = out.begin(FrameType.HELLO, end < payload.length ? FrameFlag.MORE : 0, 0);
-    writer.writeRaw(payload.subarray(offset, end));
+    const pieceEnd = Math.min(offset + MAX_FRAME_PAYLOAD_BYTES, payload.length);
+    const frame = out.begin(FrameType.HELLO, pieceEnd < payload.length ? FrameFlag.MORE : 0, 0);
+    writer.writeRaw(payload.subarray(offset, pieceEnd));
     out.finish(frame);
   }
 }
@@ -93,7 +93,7 @@ export function writeHelloFrames(hello: Hello, out: FrameBuffer): void {
 /** Appends a method's name, kind and fingerprint. */
 export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
   writer.writeString(method.name);
-  writer.writeUint8(KINDS.indexOf(method.kind));
+  writer.writeUint8(METHOD_KINDS.indexOf(method.kind));
   writer.writeUint64(method.fingerprint === '' ? 0n : BigInt(`0x${method.fingerprint}`));
 }
 
@@ -103,7 +103,8 @@ export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
  * @throws MalformedBytesError
  */
 export function readHello(reader: ByteReader, isFromServer = true): Hello {
-  if (reader.readUint32() !== MAGIC) throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
+  if (reader.readUint32() !== HELLO_MAGIC)
+    throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
   const hello = {
     minVersion: reader.readUint8(),
     maxVersion: reader.readUint8(),
@@ -126,34 +127,38 @@ export function commonVersion(peer: Hello): number | undefined {
 }
 
 function readCredit(reader: ByteReader, scope: string): number {
-  const bytes = reader.readVarint();
-  if (bytes < MIN_CREDIT_BYTES)
-    throw new MalformedBytesError(`the ${scope} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
-  return bytes;
+  const creditBytes = reader.readVarint();
+  if (creditBytes < MIN_CREDIT_BYTES)
+    throw new MalformedBytesError(`the ${scope} credit of ${creditBytes} bytes is below ${MIN_CREDIT_BYTES}`);
+  return creditBytes;
 }
 
 function readMethods(reader: ByteReader): HelloMethod[] {
-  const count = reader.readCount(10);
+  const methodCount = reader.readCount(10);
   const methods: HelloMethod[] = [];
-  for (let i = 0; i < count; i++) methods.push(readMethod(reader));
+  for (let i = 0; i < methodCount; i++) methods.push(readMethod(reader));
   return methods;
 }
 
 /** Reads what {@link writeMethod} wrote. @throws MalformedBytesError */
 export function readMethod(reader: ByteReader): HelloMethod {
   const name = reader.readString(MAX_METHOD_NAME_BYTES);
-  const kind = KINDS[reader.readUint8()];
+  const kind = METHOD_KINDS[reader.readUint8()];
   if (!kind) throw new MalformedBytesError(`method ${name} has an unknown kind`);
-  const low = reader.readUint32();
-  const high = reader.readUint32();
-  return { name, kind, fingerprint: low === 0 && high === 0 ? '' : hexOf(high) + hexOf(low) };
+  const fingerprintLow = reader.readUint32();
+  const fingerprintHigh = reader.readUint32();
+  return {
+    name,
+    kind,
+    fingerprint: fingerprintLow === 0 && fingerprintHigh === 0 ? '' : hexOf(fingerprintHigh) + hexOf(fingerprintLow),
+  };
 }
 
 function hexOf(word: number): string {
   return word.toString(16).padStart(8, '0');
 }
 
-const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
+const METHOD_KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
 /**
  * A bit in a server's `features`. It means that the server sends a CONFIRM frame whenever it
@@ -171,4 +176,4 @@ export const TAKES_BULK_LANE = 8;
 const HAS_CLUSTER_NAME = 2;
 
 /** The first four bytes of every HELLO: "RPCN" as a little-endian integer. */
-const MAGIC = 0x4e_43_50_52;
+const HELLO_MAGIC = 0x4e_43_50_52;

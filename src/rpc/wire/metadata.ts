@@ -45,10 +45,10 @@ export function writeMetadata(
     const value = metadata[key] as MetadataValue;
     writer.writeString(key);
     if (typeof value === 'string') {
-      writer.writeUint8(TEXT);
+      writer.writeUint8(TEXT_KIND);
       writer.writeString(value);
     } else {
-      writer.writeUint8(BYTES);
+      writer.writeUint8(BYTES_KIND);
       writer.writeVarint(value.length);
       // An array whose buffer was transferred to another thread has length 0, and copying from it
       // would throw.
@@ -63,20 +63,20 @@ export function writeMetadata(
  * with the reader after the block.
  */
 export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): Metadata {
-  const start = reader.position;
-  const count = reader.readCount(MIN_PAIR_BYTES);
-  if (count > MAX_METADATA_PAIRS)
-    throw new MalformedBytesError(`metadata has ${count} pairs, the limit is ${MAX_METADATA_PAIRS}`);
+  const startPosition = reader.position;
+  const pairCount = reader.readCount(MIN_PAIR_BYTES);
+  if (pairCount > MAX_METADATA_PAIRS)
+    throw new MalformedBytesError(`metadata has ${pairCount} pairs, the limit is ${MAX_METADATA_PAIRS}`);
   const metadata: Record<string, MetadataValue> = Object.create(null) as Record<string, MetadataValue>;
-  for (let i = 0; i < count; i++) {
+  for (let i = 0; i < pairCount; i++) {
     const key = reader.readString();
     if (!KEY_PATTERN.test(key))
       throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
     if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
     setEntry(metadata, key, readValue(reader));
   }
-  const bytes = reader.position - start;
-  if (bytes > maxBytes) throw tooLarge(bytes, maxBytes);
+  const metadataBytes = reader.position - startPosition;
+  if (metadataBytes > maxBytes) throw tooLargeError(metadataBytes, maxBytes);
   return metadata;
 }
 
@@ -88,7 +88,7 @@ export function checkMetadata(metadata: Metadata, maxBytes: number): void {
   const keys = Object.keys(metadata);
   if (keys.length > MAX_METADATA_PAIRS)
     throw invalidArgument('metadata', `at most ${MAX_METADATA_PAIRS} keys`, keys.length);
-  let bytes = varintBytes(keys.length);
+  let totalBytes = varintBytes(keys.length);
   for (const key of keys) {
     if (!KEY_PATTERN.test(key)) {
       throw new RpcError(
@@ -96,36 +96,36 @@ export function checkMetadata(metadata: Metadata, maxBytes: number): void {
         `Expected a metadata key of 1 to 128 lower-case letters, digits, "-", "_" or ".", got ${JSON.stringify(key)}`,
       );
     }
-    const valueBytes = sizeOf(key, metadata[key]);
-    bytes += varintBytes(key.length) + key.length + 1 + varintBytes(valueBytes) + valueBytes;
+    const valueBytes = valueByteLength(key, metadata[key]);
+    totalBytes += varintBytes(key.length) + key.length + 1 + varintBytes(valueBytes) + valueBytes;
   }
-  if (bytes > maxBytes) throw tooLarge(bytes, maxBytes);
+  if (totalBytes > maxBytes) throw tooLargeError(totalBytes, maxBytes);
 }
 
 function readValue(reader: ByteReader): MetadataValue {
-  const kind = reader.readUint8();
-  if (kind === TEXT) {
+  const valueKind = reader.readUint8();
+  if (valueKind === TEXT_KIND) {
     const text = readText(reader);
     if (!text.isWellFormed()) throw new MalformedBytesError('a string is not UTF-8');
     return text;
   }
   // Copy the bytes, because the handler may keep the value, and a view would keep the whole input
   // chunk in memory.
-  if (kind === BYTES) return new Uint8Array(reader.readBytesView());
-  throw new MalformedBytesError(`a metadata value has the unknown kind ${kind}`);
+  if (valueKind === BYTES_KIND) return new Uint8Array(reader.readBytesView());
+  throw new MalformedBytesError(`a metadata value has the unknown kind ${valueKind}`);
 }
 
-function sizeOf(key: string, value: unknown): number {
+function valueByteLength(key: string, value: unknown): number {
   if (isBytes(value)) return value.length;
   if (typeof value === 'string' && value.isWellFormed()) return Buffer.byteLength(value);
-  const got = typeof value === 'string' ? 'text with a lone surrogate' : value === null ? 'null' : typeof value;
+  const actualType = typeof value === 'string' ? 'text with a lone surrogate' : value === null ? 'null' : typeof value;
   throw new RpcError(
     'INVALID_ARGUMENT',
-    `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${got}`,
+    `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${actualType}`,
   );
 }
 
-function tooLarge(bytes: number, maxBytes: number): RpcError {
+function tooLargeError(bytes: number, maxBytes: number): RpcError {
   return new RpcError(
     'RESOURCE_EXHAUSTED',
     `The metadata has ${bytes} bytes, the limit is ${maxBytes} (maxMetadataBytes). Send large values in the message`,
@@ -135,10 +135,10 @@ function tooLarge(bytes: number, maxBytes: number): RpcError {
 
 /** Estimates an upper bound for the memory of decoded metadata whose encoded size was `bytes`. */
 export function metadataMemory(metadata: Metadata, bytes: number): number {
-  let memory = bytes * 2;
+  let memoryBytes = bytes * 2;
   for (const key of Object.keys(metadata))
-    memory += typeof metadata[key] === 'string' ? PAIR_MEMORY : BINARY_PAIR_MEMORY;
-  return memory;
+    memoryBytes += typeof metadata[key] === 'string' ? PAIR_MEMORY_BYTES : BINARY_PAIR_MEMORY;
+  return memoryBytes;
 }
 
 /**
@@ -152,12 +152,12 @@ export function traceIdOf({ traceparent }: Metadata): string | undefined {
 const KEY_PATTERN = /^[a-z0-9._-]{1,128}$/;
 
 /** The byte that marks a metadata value on the wire as text or as bytes. */
-const TEXT = 0;
-const BYTES = 1;
+const TEXT_KIND = 0;
+const BYTES_KIND = 1;
 
-const PAIR_MEMORY = 64;
+const PAIR_MEMORY_BYTES = 64;
 /** A Uint8Array takes 200 bytes besides its content. */
-const BINARY_PAIR_MEMORY = PAIR_MEMORY + 200;
+const BINARY_PAIR_MEMORY = PAIR_MEMORY_BYTES + 200;
 
 /**
  * The smallest encoded pair has one byte each for the key's length, the value's kind and the

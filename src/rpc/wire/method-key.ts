@@ -38,10 +38,14 @@ export function expectKeyIn(method: string, ownerOf: unknown, input: StandardSch
       "the name of a field of the input, such as 'room' or 'message.room'",
       ownerOf,
     );
-  const root =
+  const rootSchema =
     input && ((toJsonSchema(input, 'input') as JsonSchema | undefined) ?? fromValibot(input as ValibotSchema));
   const path = ownerOf.split('.');
-  if (root && (mayHaveKey(root, path, root) || (path.length === 1 && mayHaveKey(root, [], root)))) return;
+  if (
+    rootSchema &&
+    (mayHaveKey(rootSchema, path, rootSchema) || (path.length === 1 && mayHaveKey(rootSchema, [], rootSchema)))
+  )
+    return;
   throw new RpcError(
     'INVALID_ARGUMENT',
     `${method} has ownerOf: '${ownerOf}', but its input has no required string or integer of that name: name such a field`,
@@ -62,16 +66,16 @@ interface JsonSchema {
 
 function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema): boolean {
   const schema = given.$ref === undefined ? given : ((definitionIn(root, given.$ref) ?? {}) as JsonSchema);
-  const members = schema.anyOf ?? schema.oneOf;
-  if (members) return members.every((member) => mayHaveKey(member, path, root));
-  const values = 'const' in schema ? [schema.const] : schema.enum;
+  const unionMembers = schema.anyOf ?? schema.oneOf;
+  if (unionMembers) return unionMembers.every((member) => mayHaveKey(member, path, root));
+  const allowedValues = 'const' in schema ? [schema.const] : schema.enum;
   const type = schema.type ?? schema[TYPE_KEYWORD];
-  if (values === undefined && (type === undefined || type === 'preprocessed')) return true;
+  if (allowedValues === undefined && (type === undefined || type === 'preprocessed')) return true;
   const [name, ...rest] = path;
   if (name !== undefined)
     return schema.required?.includes(name) === true && mayHaveKey(schema.properties?.[name] ?? {}, rest, root);
   return (
-    values?.every((value) => typeof value === 'string' || Number.isSafeInteger(value)) ??
+    allowedValues?.every((value) => typeof value === 'string' || Number.isSafeInteger(value)) ??
     [type].flat().every((one) => KEY_TYPES.includes(one))
   );
 }

@@ -57,25 +57,25 @@ export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = 
  * Returns undefined if their total size exceeds {@link MAX_LAYOUT_BYTES}.
  */
 function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> | undefined {
-  const reached = new Map<number, string>();
-  let bytes = 0;
-  const queue = [request, response ?? '', error ?? ''];
-  for (let text = queue.pop(); text !== undefined; text = queue.pop()) {
-    bytes += text.length;
-    if (bytes > MAX_LAYOUT_BYTES) return undefined;
-    for (const [, digits] of text.matchAll(REFERENCES)) {
-      const index = Number(digits);
+  const shapesByIndex = new Map<number, string>();
+  let totalBytes = 0;
+  const pendingTexts = [request, response ?? '', error ?? ''];
+  for (let typeText = pendingTexts.pop(); typeText !== undefined; typeText = pendingTexts.pop()) {
+    totalBytes += typeText.length;
+    if (totalBytes > MAX_LAYOUT_BYTES) return undefined;
+    for (const [, indexDigits] of typeText.matchAll(REFERENCE_PATTERN)) {
+      const index = Number(indexDigits);
       const shape = shapes[index];
-      if (shape === undefined || reached.has(index)) continue;
-      reached.set(index, shape);
-      queue.push(shape);
+      if (shape === undefined || shapesByIndex.has(index)) continue;
+      shapesByIndex.set(index, shape);
+      pendingTexts.push(shape);
     }
   }
-  return reached;
+  return shapesByIndex;
 }
 
 function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
-  const start = writer.position;
+  const startPosition = writer.position;
   const shapes = reachableShapes(layout);
   if (shapes === undefined) return;
   writer.writeString(layout.request);
@@ -88,7 +88,7 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
   }
   // Check the size again in bytes. `reachableShapes` counted UTF-16 code units, and characters
   // outside ASCII take more than one byte.
-  if (writer.position - start > MAX_LAYOUT_BYTES) writer.position = start;
+  if (writer.position - startPosition > MAX_LAYOUT_BYTES) writer.position = startPosition;
 }
 
 /**
@@ -99,9 +99,9 @@ function readLayout(reader: ByteReader): MethodLayout {
   const request = reader.readString();
   const response = reader.readString();
   const error = reader.readString();
-  const count = reader.readCount(2);
+  const shapeCount = reader.readCount(2);
   const shapes: string[] = [];
-  for (let i = 0; i < count; i++) {
+  for (let i = 0; i < shapeCount; i++) {
     const index = reader.readVarint();
     if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
     shapes[index] = reader.readString();
@@ -113,7 +113,7 @@ function readLayout(reader: ByteReader): MethodLayout {
  * Matches a reference to a shape, such as `#3`. It may also match inside a quoted name, which is
  * harmless: an unneeded shape is sent.
  */
-const REFERENCES = /#(\d+)/gu;
+const REFERENCE_PATTERN = /#(\d+)/gu;
 
 /**
  * An upper bound for the size of the method's name, kind and fingerprint, which precede the layout.

@@ -169,7 +169,7 @@ export function rawMethod(
   kind: MethodKind = 'unary',
   options: AllowUndefined<MethodOptions> = {},
 ): MethodDescriptor<Uint8Array, Uint8Array> {
-  const implied = options.safe === true || options.maxAttempts !== undefined ? { idempotent: true } : {};
+  const impliedOptions = options.safe === true || options.maxAttempts !== undefined ? { idempotent: true } : {};
   return {
     name,
     kind,
@@ -177,7 +177,7 @@ export function rawMethod(
     response: bytesCodec,
     fingerprint: '',
     ...withoutUndefined(options),
-    ...implied,
+    ...impliedOptions,
   };
 }
 
@@ -188,8 +188,8 @@ export function rawMethod(
  * @internal
  */
 export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {
-  const known = RAW_METHODS.get(name);
-  if (known !== undefined) return known;
+  const cachedMethod = RAW_METHODS.get(name);
+  if (cachedMethod !== undefined) return cachedMethod;
   const method = rawMethod(name);
   keepRecent(RAW_METHODS, { key: name, value: method, limit: MAX_RAW_METHODS });
   return method;

@@ -35,7 +35,7 @@ export function writeError(error: RpcError, details: Uint8Array | undefined, wri
   const sentDetails = details && details.length <= MAX_ERROR_DETAILS_BYTES ? details : undefined;
   const { metadata, dropNotice } = metadataOnWire(error);
   writer.writeUint8(ERROR_CODES[error.code]);
-  writer.writeUint8((error.retryable ? RETRYABLE : 0) | (sentDetails ? HAS_DETAILS : 0));
+  writer.writeUint8((error.retryable ? RETRYABLE_FLAG : 0) | (sentDetails ? HAS_DETAILS_FLAG : 0));
   writer.writeString(messageOnWire(error, details !== undefined && !sentDetails ? details.length : 0) + dropNotice);
   writeMetadata(metadata, writer);
   // An array whose buffer was transferred to another thread has length 0, and copying from it would
@@ -50,28 +50,28 @@ export function writeError(error: RpcError, details: Uint8Array | undefined, wri
  */
 export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorPayload {
   const code = codeFromNumber(reader.readUint8());
-  const bits = reader.readUint8();
+  const errorFlags = reader.readUint8();
   const message = reader.readString();
   const { metadata: sent, dropNotice } = readErrorMetadata(reader, maxMetadataBytes);
   const { metadata, retryAfterMs } = takeRetryAfter(Object.keys(sent).length === 0 ? NO_METADATA : sent);
   return {
     code,
     message: message + dropNotice,
-    retryable: (bits & RETRYABLE) !== 0,
+    retryable: (errorFlags & RETRYABLE_FLAG) !== 0,
     metadata,
     retryAfterMs,
-    details: (bits & HAS_DETAILS) !== 0 ? Buffer.from(new Uint8Array(reader.readRest()).buffer) : undefined,
+    details: (errorFlags & HAS_DETAILS_FLAG) !== 0 ? Buffer.from(new Uint8Array(reader.readRest()).buffer) : undefined,
   };
 }
 
 function messageOnWire(error: RpcError, lostDetailsBytes: number): string {
-  const text = textOf(error.message).toWellFormed();
-  const truncated =
-    text.length > MAX_ERROR_MESSAGE_CHARACTERS
-      ? `${text.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…`
-      : text;
-  if (lostDetailsBytes === 0) return truncated;
-  return `${truncated} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;
+  const messageText = textOf(error.message).toWellFormed();
+  const truncatedMessage =
+    messageText.length > MAX_ERROR_MESSAGE_CHARACTERS
+      ? `${messageText.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…`
+      : messageText;
+  if (lostDetailsBytes === 0) return truncatedMessage;
+  return `${truncatedMessage} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;
 }
 
 /**
@@ -80,13 +80,13 @@ function messageOnWire(error: RpcError, lostDetailsBytes: number): string {
  * the error message.
  */
 function metadataOnWire(error: RpcError): { readonly metadata: Metadata; readonly dropNotice: string } {
-  const hint = retryAfterText(error.retryAfterMs);
-  const hintMetadata = hint === undefined ? NO_METADATA : { [RETRY_AFTER_KEY]: hint };
-  const all = hint === undefined ? error.metadata : { ...error.metadata, ...hintMetadata };
-  if (all === NO_METADATA) return { metadata: NO_METADATA, dropNotice: '' };
+  const retryAfterHint = retryAfterText(error.retryAfterMs);
+  const hintMetadata = retryAfterHint === undefined ? NO_METADATA : { [RETRY_AFTER_KEY]: retryAfterHint };
+  const mergedMetadata = retryAfterHint === undefined ? error.metadata : { ...error.metadata, ...hintMetadata };
+  if (mergedMetadata === NO_METADATA) return { metadata: NO_METADATA, dropNotice: '' };
   try {
-    checkMetadata(all, DEFAULT_MAX_METADATA_BYTES);
-    return { metadata: all, dropNotice: '' };
+    checkMetadata(mergedMetadata, DEFAULT_MAX_METADATA_BYTES);
+    return { metadata: mergedMetadata, dropNotice: '' };
   } catch (thrown) {
     return { metadata: hintMetadata, dropNotice: dropNoticeFor(thrown) };
   }
@@ -141,8 +141,8 @@ const RETRY_AFTER_KEY = 'rpcnet-retry-after-ms';
 /** The longest retry delay that is sent or accepted: one day. Longer delays are capped. */
 const MAX_RETRY_AFTER_MS = 86_400_000;
 
-const RETRYABLE = 1;
-const HAS_DETAILS = 2;
+const RETRYABLE_FLAG = 1;
+const HAS_DETAILS_FLAG = 2;
 
 /** The part of a REQUEST before its message. */
 export interface RequestHead {

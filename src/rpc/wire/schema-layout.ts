@@ -30,16 +30,20 @@ export function layoutOf({ request, response, error }: MethodSchemas): MethodLay
  * The types that the text refers to are appended to `shapes`.
  */
 function typeText(root: unknown, shapes: string[]): string {
-  for (const detail of DETAIL_LEVELS) {
+  for (const detailLevel of DETAIL_LEVELS) {
     const references = new Map<unknown, number>();
-    const scope: ConversionScope = { ...detail, root, references, firstShape: shapes.length, inlinedTargets: [] };
-    const text = layoutText(toType(root, scope));
-    const added: string[] = [];
+    const scope: ConversionScope = { ...detailLevel, root, references, firstShape: shapes.length, inlinedTargets: [] };
+    const rootTypeText = layoutText(toType(root, scope));
+    const addedShapes: string[] = [];
     // `toType` may add further references to the map, and this loop visits those too.
-    for (const json of references.keys()) added.push(layoutText(toType(json, scope)));
-    if ([text, ...added].reduce((sum, one) => sum + Buffer.byteLength(one) + SHAPE_HEAD_BYTES, 0) > MAX_BYTES) continue;
-    shapes.push(...added);
-    return `any(${text})`;
+    for (const referencedSchema of references.keys()) addedShapes.push(layoutText(toType(referencedSchema, scope)));
+    if (
+      [rootTypeText, ...addedShapes].reduce((sum, one) => sum + Buffer.byteLength(one) + SHAPE_HEAD_BYTES, 0) >
+      MAX_TYPE_TEXT_BYTES
+    )
+      continue;
+    shapes.push(...addedShapes);
+    return `any(${rootTypeText})`;
   }
   return 'any(any)';
 }
@@ -84,9 +88,9 @@ function fromReference(pointer: string, scope: ConversionScope): LayoutType {
   const target = pointer === '#' ? root : definitionIn(root, pointer);
   if (inlinedTargets !== undefined)
     return inlinedTargets.includes(target)
-      ? ANY
+      ? ANY_TYPE
       : toType(target, { ...scope, inlinedTargets: [...inlinedTargets, target] });
-  if (target === undefined || !scope.hasShapes) return ANY;
+  if (target === undefined || !scope.hasShapes) return ANY_TYPE;
   if (!references.has(target)) references.set(target, scope.firstShape + references.size);
   return { kind: 'reference', name: String(references.get(target)) };
 }
@@ -133,7 +137,7 @@ interface ZodInternals {
   };
 }
 
-function markZod({
+function markZodType({
   zodSchema,
   jsonSchema,
 }: {
@@ -159,7 +163,7 @@ function classOf({ _zod: { bag, parent } }: ZodInternals): unknown {
  * describe bytes, dates and bigints.
  */
 const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
-  zod: { unrepresentable: 'any', override: markZod },
+  zod: { unrepresentable: 'any', override: markZodType },
   arktype: {
     fallback: {
       date: () => ({ [TYPE_KEYWORD]: 'date' }),
@@ -178,22 +182,23 @@ function withoutConversions(type: LayoutType): LayoutType {
   if (type.kind === 'struct')
     return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
   if (type.kind === 'composite')
-    return type.name === 'list' ? ANY : { ...type, parts: type.parts.map(withoutConversions) };
-  return type.kind === 'reference' || (type.kind === 'scalar' && isSentAsText(type.name)) ? ANY : type;
+    return type.name === 'list' ? ANY_TYPE : { ...type, parts: type.parts.map(withoutConversions) };
+  return type.kind === 'reference' || (type.kind === 'scalar' && isSentAsText(type.name)) ? ANY_TYPE : type;
 }
 
 function toType(json: unknown, scope: ConversionScope): LayoutType {
-  if (!isObject(json)) return ANY;
+  if (!isObject(json)) return ANY_TYPE;
   const { [TYPE_KEYWORD]: mark, ...unmarked } = json;
   if (mark === 'preprocessed') return withoutConversions(toType(unmarked, scope));
   if (typeof mark === 'string' && isSentAsText(mark)) return { kind: 'scalar', name: mark };
   if (typeof json.$ref === 'string') return fromReference(json.$ref, scope);
-  const inner: ConversionScope = { ...scope, inlinedTargets: undefined };
+  const innerScope: ConversionScope = { ...scope, inlinedTargets: undefined };
   const { type, anyOf, oneOf } = json;
   if ('const' in json || Array.isArray(json.enum))
     return toLiterals((json.enum as unknown[] | undefined) ?? [json.const], scope);
-  const members = anyOf ?? oneOf ?? (Array.isArray(type) ? type.map((one) => ({ ...json, type: one })) : undefined);
-  if (Array.isArray(members)) return toUnion(members.map((member) => toType(member, scope)));
+  const unionMembers =
+    anyOf ?? oneOf ?? (Array.isArray(type) ? type.map((one) => ({ ...json, type: one })) : undefined);
+  if (Array.isArray(unionMembers)) return toUnion(unionMembers.map((member) => toType(member, scope)));
   switch (type) {
     case 'string':
     case 'boolean':
@@ -204,12 +209,12 @@ function toType(json: unknown, scope: ConversionScope): LayoutType {
       return { kind: 'scalar', name: 'number' };
     case 'array':
       if (Array.isArray(json.prefixItems))
-        return { kind: 'composite', name: 'tuple', parts: json.prefixItems.map((item) => toType(item, inner)) };
-      return { kind: 'composite', name: 'list', parts: [toType(json.items, inner)] };
+        return { kind: 'composite', name: 'tuple', parts: json.prefixItems.map((item) => toType(item, innerScope)) };
+      return { kind: 'composite', name: 'list', parts: [toType(json.items, innerScope)] };
     case 'object':
-      return toObject(json, inner);
+      return toObject(json, innerScope);
     default:
-      return ANY;
+      return ANY_TYPE;
   }
 }
 
@@ -226,17 +231,17 @@ function toObject(
 }
 
 function toUnion(types: readonly LayoutType[]): LayoutType {
-  const others = types.filter((type) => type.kind !== 'scalar' || type.name !== 'null');
-  if (others.length < types.length)
+  const nonNullTypes = types.filter((type) => type.kind !== 'scalar' || type.name !== 'null');
+  if (nonNullTypes.length < types.length)
     return {
       kind: 'composite',
       name: 'nullable',
-      parts: [others.length === 1 ? (others[0] as LayoutType) : choice(others)],
+      parts: [nonNullTypes.length === 1 ? (nonNullTypes[0] as LayoutType) : toChoiceType(nonNullTypes)],
     };
-  return choice(types);
+  return toChoiceType(types);
 }
 
-function choice(types: readonly LayoutType[]): LayoutType {
+function toChoiceType(types: readonly LayoutType[]): LayoutType {
   const literals = types.flatMap((type) => (type.kind === 'literals' ? type.values : []));
   return types.every(({ kind }) => kind === 'literals')
     ? { kind: 'literals', values: literals }
@@ -246,22 +251,22 @@ function choice(types: readonly LayoutType[]): LayoutType {
 function toLiterals(values: readonly unknown[], { maxLiterals }: DetailLevel): LayoutType {
   if (values.length > maxLiterals && values.every((value) => typeof value === 'string'))
     return { kind: 'scalar', name: 'string' };
-  return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value))
+  return values.every((value): value is LayoutLiteral => LITERAL_TYPES.has(typeof value))
     ? { kind: 'literals', values }
-    : ANY;
+    : ANY_TYPE;
 }
 
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null;
 }
 
-const ANY: LayoutType = { kind: 'scalar', name: 'any' };
-const LITERALS: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
+const ANY_TYPE: LayoutType = { kind: 'scalar', name: 'any' };
+const LITERAL_TYPES: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
 
 /**
  * The size limit for the layout of one message. A method has up to three (request, response and
  * error), which together must stay within 65,536 bytes, or the server would send no layout at all.
  */
-const MAX_BYTES = 21_500;
+const MAX_TYPE_TEXT_BYTES = 21_500;
 /** The bytes allowed for the index and the length prefix that precede each shape on the wire. */
 const SHAPE_HEAD_BYTES = 6;

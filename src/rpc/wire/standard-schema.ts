@@ -40,11 +40,11 @@ interface Issue {
  * server applies the schema, so transformations and defaults take effect there.
  */
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
-  const part: MessagePart = { method, root: 'request', values: new AnyCodec() };
+  const messagePart: MessagePart = { method, root: 'request', values: new AnyCodec() };
   return {
-    encode: (value, writer) => write(writer, value, part),
-    decode: (reader) => checkReceived(schema, read(reader, part), 'request'),
-    accepts: (reader) => isAccepted(schema, read(reader, part)),
+    encode: (value, writer) => writeMessagePart(writer, value, messagePart),
+    decode: (reader) => checkReceived(schema, readMessagePart(reader, messagePart), 'request'),
+    accepts: (reader) => isAccepted(schema, readMessagePart(reader, messagePart)),
   };
 }
 
@@ -74,58 +74,67 @@ export function responseCodec(
   schema: StandardSchema,
   root: 'response' | 'error' = 'response',
 ): Codec<unknown> {
-  const part: MessagePart = { method, root, values: new AnyCodec() };
-  const accept = (result: Result<unknown>): Prepared => new Prepared(toValue(result));
-  const refuse = (error: unknown): never => {
+  const messagePart: MessagePart = { method, root, values: new AnyCodec() };
+  const toPrepared = (result: Result<unknown>): Prepared => new Prepared(toValue(result));
+  const throwEncodeError = (error: unknown): never => {
     throw toEncodeError(method, root, error);
   };
   const prepare = (value: unknown): Prepared | Promise<Prepared> => {
     try {
       const result = schema['~standard'].validate(value);
-      return isPending(result) ? Promise.resolve(result).then(accept).catch(refuse) : accept(result);
+      return isPending(result) ? Promise.resolve(result).then(toPrepared).catch(throwEncodeError) : toPrepared(result);
     } catch (error) {
-      return refuse(error);
+      return throwEncodeError(error);
     }
   };
-  let defaults: Pick<DefaultSource, 'keepsUndefined'> | false | undefined;
+  let defaultsOptions: Pick<DefaultSource, 'keepsUndefined'> | false | undefined;
   // This is created on first use, because a lazy schema may not be fully defined before then.
   let deletableDefaults: DeletableDefaults | undefined;
-  const check = (value: unknown): unknown => checkReceived(schema, value, root);
-  const received = (value: unknown): unknown => {
-    if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
+  const checkValue = (value: unknown): unknown => checkReceived(schema, value, root);
+  const recordErrorSchema = (value: unknown): unknown => {
+    if (root === 'error' && typeof value === 'object' && value !== null) SCHEMA_BY_DETAILS.set(value, schema);
     return value;
   };
   const codec: Codec<unknown> = {
     prepare,
     encode(value, writer) {
-      const prepared = value instanceof Prepared ? value : prepare(value);
-      if (prepared instanceof Prepared) {
-        write(writer, prepared.value, part);
+      const preparedValue = value instanceof Prepared ? value : prepare(value);
+      if (preparedValue instanceof Prepared) {
+        writeMessagePart(writer, preparedValue.value, messagePart);
         deletableDefaults ??= new DeletableDefaults(schema);
-        return deletableDefaults.write(writer, prepared.value);
+        return deletableDefaults.write(writer, preparedValue.value);
       }
-      prepared.catch(() => undefined);
+      preparedValue.catch(() => undefined);
       throw new RpcError(
         'INVALID_ARGUMENT',
         `${method}: ${root}: its schema is asynchronous, so only a server can encode it`,
       );
     },
     decode(reader) {
-      const value = read(reader, part);
+      const value = readMessagePart(reader, messagePart);
       deletableDefaults ??= new DeletableDefaults(schema);
       const staysAbsent = deletableDefaults.read(reader);
-      const checked = check(value);
-      defaults ??= mayHaveDefaults(schema) && { keepsUndefined: !hasFinalDefaults(schema) };
-      const source = defaults && { check, keepsUndefined: defaults.keepsUndefined, staysAbsent };
-      if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
-      const completed =
-        checked instanceof Promise
-          ? checked.then((result) => withDefaults(value, result, source))
-          : withDefaults(value, checked, source);
-      return completed instanceof Promise ? completed.then(received) : received(completed);
+      const checkedValue = checkValue(value);
+      defaultsOptions ??= mayHaveDefaults(schema) && { keepsUndefined: !hasFinalDefaults(schema) };
+      const defaultSource = defaultsOptions && {
+        check: checkValue,
+        keepsUndefined: defaultsOptions.keepsUndefined,
+        staysAbsent,
+      };
+      if (!defaultSource)
+        return checkedValue instanceof Promise
+          ? checkedValue.then(() => recordErrorSchema(value))
+          : recordErrorSchema(value);
+      const valueWithDefaults =
+        checkedValue instanceof Promise
+          ? checkedValue.then((result) => withDefaults(value, result, defaultSource))
+          : withDefaults(value, checkedValue, defaultSource);
+      return valueWithDefaults instanceof Promise
+        ? valueWithDefaults.then(recordErrorSchema)
+        : recordErrorSchema(valueWithDefaults);
     },
   };
-  SCHEMAS.set(codec, schema);
+  SCHEMA_BY_DETAILS.set(codec, schema);
   return codec;
 }
 
@@ -135,7 +144,7 @@ export function responseCodec(
  * adds a fifth to the decoding time.
  */
 function mayHaveDefaults(schema: StandardSchema): boolean {
-  const { jsonSchema } = schema['~standard'] as SelfDescribing;
+  const { jsonSchema } = schema['~standard'] as JsonSchemaProvider;
   if (jsonSchema === undefined) return true;
   const options = { target: 'draft-2020-12' };
   // Ignore `additionalProperties: false` in the comparison. Only the output schema has it, to say
@@ -143,8 +152,10 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
   const replacer = (key: string, value: unknown): unknown =>
     key === 'additionalProperties' && value === false ? undefined : value;
   try {
-    const input = JSON.stringify(jsonSchema.input(options), replacer);
-    return input.includes('"default"') || input !== JSON.stringify(jsonSchema.output(options), replacer);
+    const inputSchemaJson = JSON.stringify(jsonSchema.input(options), replacer);
+    return (
+      inputSchemaJson.includes('"default"') || inputSchemaJson !== JSON.stringify(jsonSchema.output(options), replacer)
+    );
   } catch {
     // JSON Schema cannot describe some part of the schema, such as a transformation or a Map.
     return true;
@@ -156,18 +167,18 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
  * That shows that no transformation runs after a default has been applied.
  */
 function hasFinalDefaults(schema: StandardSchema): boolean {
-  const { jsonSchema } = schema['~standard'] as SelfDescribing;
+  const { jsonSchema } = schema['~standard'] as JsonSchemaProvider;
   const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } };
-  const count = (side: 'input' | 'output'): number =>
+  const countDefaults = (side: 'input' | 'output'): number =>
     JSON.stringify(jsonSchema?.[side](options) ?? {}).split('"default":').length - 1;
   try {
-    return count('output') > 0 && count('output') === count('input');
+    return countDefaults('output') > 0 && countDefaults('output') === countDefaults('input');
   } catch {
     return false;
   }
 }
 
-interface SelfDescribing {
+interface JsonSchemaProvider {
   readonly jsonSchema?: Record<'input' | 'output', (options: object) => unknown>;
 }
 
@@ -190,7 +201,7 @@ class Prepared {
 export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
   const { details } = error;
   return typeof details === 'object' && details !== null
-    ? SCHEMAS.has(details) && SCHEMAS.get(details) === SCHEMAS.get(codec)
+    ? SCHEMA_BY_DETAILS.has(details) && SCHEMA_BY_DETAILS.get(details) === SCHEMA_BY_DETAILS.get(codec)
     : isCallOutcome(error);
 }
 
@@ -199,7 +210,7 @@ export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
  * schema that decoded it. Schemas are compared instead of codecs, because all methods of a service
  * share one error schema.
  */
-const SCHEMAS = new WeakMap<object, StandardSchema>();
+const SCHEMA_BY_DETAILS = new WeakMap<object, StandardSchema>();
 
 /**
  * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot give
@@ -212,9 +223,9 @@ export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (er
   if (!(error instanceof RpcError) || error.details === undefined || error.notTaken) return false;
   if (typeof error.details === 'object' && error.details !== null && wasReceived(error, codec)) return true;
   try {
-    const prepared = codec.prepare?.(error.details);
-    if (!(prepared instanceof Promise)) return true;
-    prepared.catch(() => undefined);
+    const preparedDetails = codec.prepare?.(error.details);
+    if (!(preparedDetails instanceof Promise)) return true;
+    preparedDetails.catch(() => undefined);
     return isOwn(error) || wasReceived(error, codec);
   } catch {
     // The schema rejected the details, so they belong to another service.
@@ -230,7 +241,7 @@ interface MessagePart {
 }
 
 /** Encodes a value in the self-describing format. `undefined` is encoded as an empty message. */
-function write(writer: ByteWriter, value: unknown, { method, root, values }: MessagePart): void {
+function writeMessagePart(writer: ByteWriter, value: unknown, { method, root, values }: MessagePart): void {
   if (value === undefined) return;
   try {
     values.write(writer, value);
@@ -239,7 +250,7 @@ function write(writer: ByteWriter, value: unknown, { method, root, values }: Mes
   }
 }
 
-function read(reader: ByteReader, { values }: MessagePart): unknown {
+function readMessagePart(reader: ByteReader, { values }: MessagePart): unknown {
   return reader.remaining === 0 ? undefined : values.read(reader, isolateBytes);
 }
 
@@ -303,12 +314,13 @@ function toValue(result: Result<unknown>): unknown {
 
 /** Converts validation issues to an error that describes the first issue and counts the others. */
 function toMismatch(issues: readonly Issue[]): ValueMismatch {
-  const [first] = issues;
-  const others = issues.length - 1;
-  const more = others <= 0 ? '' : ` (and ${others} more ${others === 1 ? 'problem' : 'problems'})`;
+  const [firstIssue] = issues;
+  const otherIssueCount = issues.length - 1;
+  const moreIssuesSuffix =
+    otherIssueCount <= 0 ? '' : ` (and ${otherIssueCount} more ${otherIssueCount === 1 ? 'problem' : 'problems'})`;
   return new ValueMismatch(
-    `${String(first?.message).slice(0, MAX_MESSAGE_LENGTH)}${more}`,
-    (first?.path ?? []).map(keyOf),
+    `${String(firstIssue?.message).slice(0, MAX_MESSAGE_LENGTH)}${moreIssuesSuffix}`,
+    (firstIssue?.path ?? []).map(keyOf),
   );
 }
 

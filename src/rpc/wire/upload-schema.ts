@@ -8,13 +8,13 @@ import { type AsyncSchema, isAccepted, type StandardSchema } from './standard-sc
  * `parameters`, and `$item` with `item`.
  */
 export function uploadSchema(parameters: StandardSchema, item: StandardSchema): AsyncSchema {
-  const validate = (message: unknown): Outcome | Promise<Outcome> => {
+  const validate = (message: unknown): ValidationResult | Promise<ValidationResult> => {
     if (typeof message !== 'object' || message === null)
       return { issues: [{ message: 'expected an object with $parameters or $item' }] };
     const key = '$item' in message ? '$item' : '$parameters';
     if (key === '$item' && '$parameters' in message)
       return { issues: [{ message: 'expected $parameters or $item, got both' }] };
-    const wrap = (result: Outcome): Outcome =>
+    const wrapUnderKey = (result: ValidationResult): ValidationResult =>
       result.issues === undefined
         ? { value: { [key]: result.value } }
         : {
@@ -26,7 +26,7 @@ export function uploadSchema(parameters: StandardSchema, item: StandardSchema): 
     const result = (key === '$item' ? item : parameters)['~standard'].validate(
       (message as Record<string, unknown>)[key],
     );
-    return 'then' in result ? Promise.resolve(result).then(wrap) : wrap(result);
+    return 'then' in result ? Promise.resolve(result).then(wrapUnderKey) : wrapUnderKey(result);
   };
   // The client side only ever checks the first message of its upload, which holds the parameters.
   const safeParseAsync = async (message: {
@@ -37,11 +37,11 @@ export function uploadSchema(parameters: StandardSchema, item: StandardSchema): 
   return { '~standard': { version: 1, validate }, safeParseAsync };
 }
 
-type Outcome = Awaited<ReturnType<StandardSchema['~standard']['validate']>>;
+type ValidationResult = Awaited<ReturnType<StandardSchema['~standard']['validate']>>;
 
 /** Returns the layout text of an upload's request message, for tools such as the CLI. */
 export function uploadLayout(parameters: StandardSchema, item: StandardSchema): string {
-  const text = (request: StandardSchema): string =>
+  const typeTextOf = (request: StandardSchema): string =>
     layoutOf({ request, response: undefined, error: undefined }).request.slice('any('.length, -1);
-  return `any({$parameters?:${text(parameters)},$item?:${text(item)}})`;
+  return `any({$parameters?:${typeTextOf(parameters)},$item?:${typeTextOf(item)}})`;
 }

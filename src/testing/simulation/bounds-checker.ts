@@ -26,23 +26,23 @@ interface ClusterBounds {
  *
  * - Members: the number of node ids that have ever existed.
  * - Tombstones (failed and left members): `maxTombstones` or twice the number of active members,
- *   whichever is more. Tombstones younger than {@link SLACK_MS} do not count, because the engine
- *   cleans up only every 10 seconds.
+ *   whichever is more. Tombstones younger than {@link TOMBSTONE_GRACE_MS} do not count, because the
+ *   engine cleans up only every 10 seconds.
  * - Queued membership updates: one for each member, or a suspicion with its confirmations.
  * - Timers: a fixed number for the engine and its relayed pings, and a few for each member.
  */
 export class BoundsChecker {
   /** For each node that the checked node sees as failed or left, the time at which that began. */
-  readonly #downSince = new Map<string, number>();
+  readonly #downSinceMs = new Map<string, number>();
 
   /** Records the state in which the checked node now sees the node `nodeId`. */
   recordState(nodeId: string, state: NodeState, nowMs: number): void {
-    if (state === 'alive' || state === 'suspect') this.#downSince.delete(nodeId);
-    else if (!this.#downSince.has(nodeId)) this.#downSince.set(nodeId, nowMs);
+    if (state === 'alive' || state === 'suspect') this.#downSinceMs.delete(nodeId);
+    else if (!this.#downSinceMs.has(nodeId)) this.#downSinceMs.set(nodeId, nowMs);
   }
 
   forget(nodeId: string): void {
-    this.#downSince.delete(nodeId);
+    this.#downSinceMs.delete(nodeId);
   }
 
   /** @throws InvariantError if one of the node's data structures exceeds its limit. */
@@ -57,18 +57,19 @@ export class BoundsChecker {
     expectAtMost(observer, {
       what: 'timers',
       found: timers,
-      most: FIXED_TIMERS + TIMERS_PER_MEMBER * stats.remembered,
+      most: BASE_TIMER_LIMIT + TIMERS_PER_MEMBER * stats.remembered,
     });
     expectAtMost(observer, { what: 'joins', found: joins, most: MAX_JOINS });
     this.#checkTombstones(observer, stats, bounds);
   }
 
   #checkTombstones(observer: string, stats: SwimStats, bounds: ClusterBounds & { readonly nowMs: number }): void {
-    const most = Math.max(bounds.maxTombstones, 2 * (stats.alive + stats.suspect));
-    if (this.#downSince.size <= most) return;
-    let old = 0;
-    for (const sinceMs of this.#downSince.values()) if (bounds.nowMs - sinceMs > SLACK_MS) old += 1;
-    expectAtMost(observer, { what: 'old tombstones', found: old, most });
+    const tombstoneLimit = Math.max(bounds.maxTombstones, 2 * (stats.alive + stats.suspect));
+    if (this.#downSinceMs.size <= tombstoneLimit) return;
+    let oldTombstoneCount = 0;
+    for (const sinceMs of this.#downSinceMs.values())
+      if (bounds.nowMs - sinceMs > TOMBSTONE_GRACE_MS) oldTombstoneCount += 1;
+    expectAtMost(observer, { what: 'old tombstones', found: oldTombstoneCount, most: tombstoneLimit });
   }
 }
 
@@ -81,11 +82,11 @@ function expectAtMost(
     throw new InvariantError('bounded', `${observer} holds ${found} ${what}, which should be at most ${most}`);
 }
 
-const SLACK_MS = 60_000;
+const TOMBSTONE_GRACE_MS = 60_000;
 /** The most updates that can be queued about one member: a suspicion and two confirmations. */
 const UPDATES_PER_MEMBER = 3;
 /** Allows for one timer of each kind, and for the timers of up to 256 concurrent relayed pings. */
-const FIXED_TIMERS = 300;
+const BASE_TIMER_LIMIT = 300;
 /** Allows for a member's suspicion timer, its phi check, and the two deadlines of a probe. */
 const TIMERS_PER_MEMBER = 4;
 const MAX_JOINS = 4096;

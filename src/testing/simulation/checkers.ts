@@ -35,12 +35,12 @@ export interface ObservedChange {
 export class InvariantChecker {
   readonly #instances = new Map<string, TrackedInstance>();
   readonly #detailsByVersion = new Map<string, string>();
-  readonly #announced = new Map<string, Announced>();
+  readonly #announcedByNode = new Map<string, AnnouncedVersions>();
   /**
    * The changes whose addresses and tags have already been checked. They need no second check,
    * because the addresses and tags cannot change without a new change being reported.
    */
-  readonly #inspected = new WeakSet<ObservedChange>();
+  readonly #inspectedChanges = new WeakSet<ObservedChange>();
 
   /**
    * Starts tracking a new node instance, whose view is empty. `observer` is the instance's name in
@@ -62,13 +62,13 @@ export class InvariantChecker {
   observe(observer: string, change: ObservedChange, isLeaving = false): void {
     const instance = this.#instanceOf(observer);
     const { nodeId, view } = instance;
-    const before = view.get(change.nodeId);
+    const previousChange = view.get(change.nodeId);
     if (change.nodeId === nodeId) {
       checkSelf(change, isLeaving);
       this.#recordAnnounced(change, instance);
-      if (before !== undefined && before.epoch < change.epoch) this.#checkEpochChange(change, instance);
+      if (previousChange !== undefined && previousChange.epoch < change.epoch) this.#checkEpochChange(change, instance);
     } else this.#checkAnnounced(observer, change);
-    if (before !== undefined) checkStep(observer, before, change);
+    if (previousChange !== undefined) checkStep(observer, previousChange, change);
     view.set(change.nodeId, { ...change });
   }
 
@@ -84,21 +84,21 @@ export class InvariantChecker {
   inspect(observer: string, nodes: readonly NodeInfo[]): void {
     const { view } = this.#instanceOf(observer);
     for (const node of nodes) {
-      const last = view.get(node.nodeId);
+      const lastChange = view.get(node.nodeId);
       if (
-        last === undefined ||
-        last.epoch !== node.epoch ||
-        last.incarnation !== node.incarnation ||
-        last.state !== node.state
+        lastChange === undefined ||
+        lastChange.epoch !== node.epoch ||
+        lastChange.incarnation !== node.incarnation ||
+        lastChange.state !== node.state
       ) {
         throw new InvariantError(
           'nothingUnreported',
-          `${observer} shows ${describe(node)}, last reported ${last ? describe(last) : 'nothing'}`,
+          `${observer} shows ${describeChange(node)}, last reported ${lastChange ? describeChange(lastChange) : 'nothing'}`,
         );
       }
-      if (node.state !== 'alive' || !node.hasCurrentTags || this.#inspected.has(last)) continue;
+      if (node.state !== 'alive' || !node.hasCurrentTags || this.#inspectedChanges.has(lastChange)) continue;
       this.#checkDetails(observer, node);
-      this.#inspected.add(last);
+      this.#inspectedChanges.add(lastChange);
     }
   }
 
@@ -107,7 +107,7 @@ export class InvariantChecker {
    * as left although it sent no leave message.
    */
   giveUp(change: ObservedChange): void {
-    if (change.state === 'left') this.#announced.get(change.nodeId)?.leftEpochs.add(change.epoch);
+    if (change.state === 'left') this.#announcedByNode.get(change.nodeId)?.leftEpochs.add(change.epoch);
   }
 
   /**
@@ -115,47 +115,53 @@ export class InvariantChecker {
    * without violating an invariant.
    */
   lie(change: ObservedChange): void {
-    this.#recordAnnounced(change, { id: LIAR });
+    this.#recordAnnounced(change, { id: LIAR_INSTANCE_ID });
   }
 
   #recordAnnounced(change: ObservedChange, instance: Pick<TrackedInstance, 'id'>): void {
-    let announced = this.#announced.get(change.nodeId);
-    if (announced === undefined) {
-      announced = { versions: new Set(), leftEpochs: new Set(), epochs: new Map() };
-      this.#announced.set(change.nodeId, announced);
+    let announcedVersions = this.#announcedByNode.get(change.nodeId);
+    if (announcedVersions === undefined) {
+      announcedVersions = { versions: new Set(), leftEpochs: new Set(), epochs: new Map() };
+      this.#announcedByNode.set(change.nodeId, announcedVersions);
     }
-    if (!announced.epochs.has(change.epoch)) announced.epochs.set(change.epoch, instance.id);
-    announced.versions.add(versionText(change));
-    if (change.state === 'left') announced.leftEpochs.add(change.epoch);
+    if (!announcedVersions.epochs.has(change.epoch)) announcedVersions.epochs.set(change.epoch, instance.id);
+    announcedVersions.versions.add(versionText(change));
+    if (change.state === 'left') announcedVersions.leftEpochs.add(change.epoch);
   }
 
   #checkEpochChange(change: ObservedChange, instance: TrackedInstance): void {
-    let highest = Number.NEGATIVE_INFINITY;
-    const epochs = this.#announced.get(change.nodeId)?.epochs;
-    for (const epoch of epochs?.keys() ?? []) if (epoch < change.epoch && epoch > highest) highest = epoch;
-    if (epochs?.get(highest) === instance.id)
-      throw new InvariantError('oneLife', `${change.nodeId} runs and went above its own epoch, to ${describe(change)}`);
+    let previousEpoch = Number.NEGATIVE_INFINITY;
+    const epochs = this.#announcedByNode.get(change.nodeId)?.epochs;
+    for (const epoch of epochs?.keys() ?? []) if (epoch < change.epoch && epoch > previousEpoch) previousEpoch = epoch;
+    if (epochs?.get(previousEpoch) === instance.id)
+      throw new InvariantError(
+        'oneLife',
+        `${change.nodeId} runs and went above its own epoch, to ${describeChange(change)}`,
+      );
   }
 
   #checkAnnounced(observer: string, change: ObservedChange): void {
-    const announced = this.#announced.get(change.nodeId);
+    const announcedVersions = this.#announcedByNode.get(change.nodeId);
     const isKnown =
-      announced?.versions.has(versionText(change)) &&
-      (change.state !== 'left' || announced.leftEpochs.has(change.epoch));
+      announcedVersions?.versions.has(versionText(change)) &&
+      (change.state !== 'left' || announcedVersions.leftEpochs.has(change.epoch));
     if (!isKnown)
       throw new InvariantError(
         'onlyTheOwnerRaises',
-        `${observer} holds ${describe(change)}, which ${change.nodeId} never said`,
+        `${observer} holds ${describeChange(change)}, which ${change.nodeId} never said`,
       );
   }
 
   #checkDetails(observer: string, node: NodeInfo): void {
-    const version = `${node.nodeId} ${versionText(node)}`;
-    const details = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
-    const known = this.#detailsByVersion.get(version);
-    if (known === undefined) this.#detailsByVersion.set(version, details);
-    else if (known !== details)
-      throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${details}, others as ${known}`);
+    const versionKey = `${node.nodeId} ${versionText(node)}`;
+    const detailsJson = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
+    const knownDetails = this.#detailsByVersion.get(versionKey);
+    if (knownDetails === undefined) this.#detailsByVersion.set(versionKey, detailsJson);
+    else if (knownDetails !== detailsJson)
+      throw new InvariantError(
+        'oneMeaning',
+        `${observer} shows ${versionKey} as ${detailsJson}, others as ${knownDetails}`,
+      );
   }
 
   #instanceOf(observer: string): TrackedInstance {
@@ -169,7 +175,7 @@ export class InvariantChecker {
  * Everything that the instances of one node id have announced: the versions, the epochs in which a
  * leave message was sent, and the instance that first used each epoch.
  */
-interface Announced {
+interface AnnouncedVersions {
   readonly versions: Set<string>;
   readonly leftEpochs: Set<number>;
   readonly epochs: Map<number, symbol>;
@@ -181,7 +187,7 @@ interface TrackedInstance {
   readonly view: Map<string, ObservedChange>;
 }
 
-const LIAR = Symbol('liar');
+const LIAR_INSTANCE_ID = Symbol('liar');
 
 function checkSelf(change: ObservedChange, isLeaving: boolean): void {
   if (change.state === 'alive' || (change.state === 'left' && isLeaving)) return;
@@ -189,46 +195,48 @@ function checkSelf(change: ObservedChange, isLeaving: boolean): void {
 }
 
 function checkStep(observer: string, before: ObservedChange, after: ObservedChange): void {
-  const order = before.epoch === after.epoch ? after.incarnation - before.incarnation : after.epoch - before.epoch;
-  const text = `${observer} went from ${describe(before)} to ${describe(after)}`;
+  const versionOrder =
+    before.epoch === after.epoch ? after.incarnation - before.incarnation : after.epoch - before.epoch;
+  const transitionText = `${observer} went from ${describeChange(before)} to ${describeChange(after)}`;
   const wasDown = before.state === 'failed' || before.state === 'left';
   const isDown = after.state === 'failed' || after.state === 'left';
-  if (wasDown && !isDown && order <= 0) throw new InvariantError('noResurrection', text);
-  if (order < 0 || (order === 0 && STATE_RANK[after.state] < STATE_RANK[before.state]))
-    throw new InvariantError('monotoneVersion', text);
-  if (ILLEGAL_PAIRS.has(`${before.state} ${after.state}`)) throw new InvariantError('illegalPair', text);
+  if (wasDown && !isDown && versionOrder <= 0) throw new InvariantError('noResurrection', transitionText);
+  if (versionOrder < 0 || (versionOrder === 0 && STATE_RANK[after.state] < STATE_RANK[before.state]))
+    throw new InvariantError('monotoneVersion', transitionText);
+  if (ILLEGAL_TRANSITIONS.has(`${before.state} ${after.state}`))
+    throw new InvariantError('illegalPair', transitionText);
 }
 
 /**
  * The forbidden state transitions. A member must be suspect before it fails, and a member that
  * restarts or comes back must be alive before it becomes suspect.
  */
-const ILLEGAL_PAIRS: ReadonlySet<string> = new Set(['alive failed', 'failed suspect', 'left suspect']);
+const ILLEGAL_TRANSITIONS: ReadonlySet<string> = new Set(['alive failed', 'failed suspect', 'left suspect']);
 
 function versionText(version: { readonly epoch: number; readonly incarnation: number }): string {
   return `${version.epoch}.${version.incarnation}`;
 }
 
-function describe(change: ObservedChange): string {
+function describeChange(change: ObservedChange): string {
   return `${change.nodeId} ${change.state} at ${versionText(change)}`;
 }
 
 /**
  * Runs all checkers on a simulation. Every effect is checked before it is carried out. In addition,
  * a node's whole state is inspected after each step that reports a change, and after every
- * {@link UNCHANGED_STEPS} steps that do not. A step is one call of the node's engine.
+ * {@link STEPS_PER_INSPECTION} steps that do not. A step is one call of the node's engine.
  *
- * In a cluster of more than {@link SMALL_CLUSTER} node ids, that many inspections would be too
- * slow. There, {@link INSPECTED_AT_ONCE} nodes are inspected every virtual second, in round-robin
- * order.
+ * In a cluster of more than {@link MAX_SMALL_CLUSTER_SIZE} node ids, that many inspections would be
+ * too slow. There, {@link INSPECTED_AT_ONCE} nodes are inspected every virtual second, in
+ * round-robin order.
  */
 export class SimulationWatch {
   readonly #trace: SimulationTrace | undefined;
   readonly #maxTombstones: number;
   readonly #checker = new InvariantChecker();
   readonly #observers = new Map<SimulatedNode, Observer>();
-  readonly #names = new Set<string>();
-  #inspections = 0;
+  readonly #nodeIds = new Set<string>();
+  #inspectionCount = 0;
   #nextInspectionMs = INSPECTION_INTERVAL_MS;
 
   constructor(options: { readonly trace: SimulationTrace | undefined; readonly maxTombstones: number }) {
@@ -238,7 +246,7 @@ export class SimulationWatch {
 
   /** Starts checking a new node instance. */
   begin(node: SimulatedNode): void {
-    this.#names.add(node.nodeId);
+    this.#nodeIds.add(node.nodeId);
     this.#checker.begin(node.networkName, node.nodeId);
     this.#observers.set(node, { events: new EventOrder(), bounds: new BoundsChecker(), stepsLeft: 0 });
   }
@@ -251,7 +259,7 @@ export class SimulationWatch {
 
   /** Records an update that a malicious member has forged, so that other nodes may accept it. */
   lie(change: ObservedChange): void {
-    this.#names.add(change.nodeId);
+    this.#nodeIds.add(change.nodeId);
     this.#checker.lie(change);
   }
 
@@ -280,9 +288,14 @@ export class SimulationWatch {
    */
   afterStep(node: SimulatedNode, nowMs: number): void {
     const observer = this.#observers.get(node);
-    if (this.#names.size > SMALL_CLUSTER || !node.isRunning || observer === undefined || observer.stepsLeft-- > 0)
+    if (
+      this.#nodeIds.size > MAX_SMALL_CLUSTER_SIZE ||
+      !node.isRunning ||
+      observer === undefined ||
+      observer.stepsLeft-- > 0
+    )
       return;
-    observer.stepsLeft = UNCHANGED_STEPS;
+    observer.stepsLeft = STEPS_PER_INSPECTION;
     this.#inspect(node, nowMs);
   }
 
@@ -293,16 +306,16 @@ export class SimulationWatch {
   inspectPeriodically(nowMs: number, running: () => readonly SimulatedNode[]): void {
     if (nowMs < this.#nextInspectionMs) return;
     this.#nextInspectionMs = nowMs + INSPECTION_INTERVAL_MS;
-    const nodes = running();
-    for (let i = 0; i < Math.min(nodes.length, INSPECTED_AT_ONCE); i++) {
-      const node = nodes[this.#inspections++ % nodes.length];
+    const runningNodes = running();
+    for (let i = 0; i < Math.min(runningNodes.length, INSPECTED_AT_ONCE); i++) {
+      const node = runningNodes[this.#inspectionCount++ % runningNodes.length];
       if (node !== undefined) this.#inspect(node, nowMs);
     }
   }
 
   #inspect(node: SimulatedNode, nowMs: number): void {
     this.#checker.inspect(node.networkName, node.nodes());
-    const bounds = { maxTombstones: this.#maxTombstones, names: this.#names.size, nowMs };
+    const bounds = { maxTombstones: this.#maxTombstones, names: this.#nodeIds.size, nowMs };
     this.#observers.get(node)?.bounds.check(node.networkName, node.heldAmounts(), bounds);
   }
 }
@@ -318,9 +331,9 @@ interface Observer {
  * The number of steps without a change between two inspections of a node. Inspecting after every
  * step would take most of a simulation's time.
  */
-const UNCHANGED_STEPS = 16;
+const STEPS_PER_INSPECTION = 16;
 /** In a cluster of up to this many node ids, nodes are inspected after their own steps. */
-const SMALL_CLUSTER = 24;
+const MAX_SMALL_CLUSTER_SIZE = 24;
 const INSPECTION_INTERVAL_MS = 1000;
 const INSPECTED_AT_ONCE = 10;
 
@@ -330,13 +343,13 @@ const INSPECTED_AT_ONCE = 10;
  * that disagreed last time is compared first.
  */
 export class OneView {
-  #truthKey = '';
-  #truth: ReadonlyMap<string, NodeInfo> = new Map();
+  #actualNodesKey = '';
+  #actualNodes: ReadonlyMap<string, NodeInfo> = new Map();
   /**
    * The nodes whose view has matched the current true state, each with its view's revision at that
    * time.
    */
-  readonly #agreed = new Map<SimulatedNode, number>();
+  readonly #agreeingNodes = new Map<SimulatedNode, number>();
   #lastDisagreeing: SimulatedNode | undefined;
 
   /**
@@ -344,9 +357,10 @@ export class OneView {
    * tags, and sees no other node as alive or suspect.
    */
   isReached(running: readonly SimulatedNode[]): boolean {
-    this.#refreshTruth(running);
-    const disagreeing = this.#lastDisagreeing;
-    if (disagreeing !== undefined && running.includes(disagreeing) && !this.#agrees(disagreeing)) return false;
+    this.#refreshActualNodes(running);
+    const disagreeingNode = this.#lastDisagreeing;
+    if (disagreeingNode !== undefined && running.includes(disagreeingNode) && !this.#agrees(disagreeingNode))
+      return false;
     this.#lastDisagreeing = running.find((observer) => !this.#agrees(observer));
     return this.#lastDisagreeing === undefined;
   }
@@ -355,41 +369,41 @@ export class OneView {
    * Rebuilds the true state from each running node's own record. A cheap fingerprint, which changes
    * whenever an instance starts, ends or announces itself, avoids needless rebuilds.
    */
-  #refreshTruth(running: readonly SimulatedNode[]): void {
-    let announcements = 0;
+  #refreshActualNodes(running: readonly SimulatedNode[]): void {
+    let announcementCount = 0;
     let newestInstance = 0;
     for (const node of running) {
-      announcements += node.announcements;
+      announcementCount += node.announcements;
       newestInstance = Math.max(newestInstance, node.life);
     }
-    const key = `${running.length} ${newestInstance} ${announcements}`;
-    if (key === this.#truthKey) return;
-    this.#truthKey = key;
-    this.#truth = new Map(running.map(({ nodeId, swim }) => [nodeId, swim.node(nodeId) as NodeInfo]));
-    this.#agreed.clear();
+    const key = `${running.length} ${newestInstance} ${announcementCount}`;
+    if (key === this.#actualNodesKey) return;
+    this.#actualNodesKey = key;
+    this.#actualNodes = new Map(running.map(({ nodeId, swim }) => [nodeId, swim.node(nodeId) as NodeInfo]));
+    this.#agreeingNodes.clear();
   }
 
   #agrees(observer: SimulatedNode): boolean {
-    if (this.#agreed.get(observer) === observer.viewRevision) return true;
-    const isAgreeing = this.#matchesTruth(observer.nodes());
-    if (isAgreeing) this.#agreed.set(observer, observer.viewRevision);
+    if (this.#agreeingNodes.get(observer) === observer.viewRevision) return true;
+    const isAgreeing = this.#matchesActualNodes(observer.nodes());
+    if (isAgreeing) this.#agreeingNodes.set(observer, observer.viewRevision);
     return isAgreeing;
   }
 
-  #matchesTruth(nodes: readonly NodeInfo[]): boolean {
-    let alive = 0;
+  #matchesActualNodes(nodes: readonly NodeInfo[]): boolean {
+    let aliveCount = 0;
     for (const node of nodes) {
       if (node.state === 'suspect') return false;
       if (node.state !== 'alive') continue;
-      alive += 1;
-      const truth = this.#truth.get(node.nodeId);
-      if (truth === undefined || !isSame(node, truth)) return false;
+      aliveCount += 1;
+      const actualNode = this.#actualNodes.get(node.nodeId);
+      if (actualNode === undefined || !isSameNodeInfo(node, actualNode)) return false;
     }
-    return alive === this.#truth.size;
+    return aliveCount === this.#actualNodes.size;
   }
 }
 
-function isSame(a: NodeInfo, b: NodeInfo): boolean {
+function isSameNodeInfo(a: NodeInfo, b: NodeInfo): boolean {
   return (
     a.epoch === b.epoch &&
     a.incarnation === b.incarnation &&
@@ -417,11 +431,11 @@ export class EventOrder {
   check(observer: string, event: MembershipEvent): void {
     if (!('node' in event) || !isOrderedEvent(event.kind)) return;
     const { nodeId } = event.node;
-    const before = this.#lastEventKinds.get(nodeId);
-    if (!MAY_FOLLOW[event.kind].includes(before)) {
+    const previousKind = this.#lastEventKinds.get(nodeId);
+    if (!ALLOWED_PREVIOUS_EVENTS[event.kind].includes(previousKind)) {
       throw new InvariantError(
         'eventOrder',
-        `${observer} told ${event.kind} of ${nodeId} after ${before ?? 'nothing'}`,
+        `${observer} told ${event.kind} of ${nodeId} after ${previousKind ?? 'nothing'}`,
       );
     }
     if (event.kind !== 'nodeTagsUpdated') this.#lastEventKinds.set(nodeId, event.kind);
@@ -433,26 +447,26 @@ export class EventOrder {
   }
 }
 
-type OrderedEventKind = keyof typeof MAY_FOLLOW;
+type OrderedEventKind = keyof typeof ALLOWED_PREVIOUS_EVENTS;
 
-const ALIVE = ['nodeJoined', 'nodeRecovered', 'nodeRestarted'] as const;
+const ALIVE_EVENT_KINDS = ['nodeJoined', 'nodeRecovered', 'nodeRestarted'] as const;
 
 /**
  * For each kind of event, the kinds that may precede it. `undefined` means that there was no
  * earlier event about the node.
  */
-const MAY_FOLLOW = {
+const ALLOWED_PREVIOUS_EVENTS = {
   nodeJoined: [undefined, 'nodeLeft', 'nodeFailed'] as readonly (string | undefined)[],
-  nodeSuspect: ALIVE as readonly (string | undefined)[],
+  nodeSuspect: ALIVE_EVENT_KINDS as readonly (string | undefined)[],
   nodeRecovered: ['nodeSuspect', 'nodeFailed'] as readonly (string | undefined)[],
   nodeFailed: ['nodeSuspect'] as readonly (string | undefined)[],
-  nodeLeft: [...ALIVE, 'nodeSuspect'] as readonly (string | undefined)[],
-  nodeRestarted: [...ALIVE, 'nodeSuspect', 'nodeFailed'] as readonly (string | undefined)[],
-  nodeTagsUpdated: [...ALIVE, 'nodeSuspect'] as readonly (string | undefined)[],
+  nodeLeft: [...ALIVE_EVENT_KINDS, 'nodeSuspect'] as readonly (string | undefined)[],
+  nodeRestarted: [...ALIVE_EVENT_KINDS, 'nodeSuspect', 'nodeFailed'] as readonly (string | undefined)[],
+  nodeTagsUpdated: [...ALIVE_EVENT_KINDS, 'nodeSuspect'] as readonly (string | undefined)[],
 };
 
 function isOrderedEvent(kind: string): kind is OrderedEventKind {
-  return Object.hasOwn(MAY_FOLLOW, kind);
+  return Object.hasOwn(ALLOWED_PREVIOUS_EVENTS, kind);
 }
 
 /**

@@ -76,14 +76,14 @@ export class ClusterSimulation {
   readonly network: SimulatedNetwork;
   readonly settings: SwimSettings;
   readonly #options: ClusterSimulationOptions;
-  readonly #queue = new EventQueue();
+  readonly #eventQueue = new EventQueue();
   readonly #watch: SimulationWatch;
-  readonly #faults: FaultCounters = createFaultCounters();
+  readonly #faultCounters: FaultCounters = createFaultCounters();
   readonly #trace: SimulationTrace | undefined;
   readonly #nodes = new Map<string, SimulatedNode>();
   readonly #transport: SimulatedTransport;
   readonly #addOptions = new Map<string, AddNodeOptions>();
-  readonly #oneView = new OneView();
+  readonly #convergenceCheck = new OneView();
   #instanceCount = 0;
 
   constructor(options: ClusterSimulationOptions) {
@@ -91,14 +91,14 @@ export class ClusterSimulation {
     this.#options = options;
     this.settings = resolveSwimSettings(options.settings);
     this.network = new SimulatedNetwork(seededRandom(options.seed), options.network);
-    this.#transport = new SimulatedTransport(this.network, this.#queue);
+    this.#transport = new SimulatedTransport(this.network, this.#eventQueue);
     this.#trace = options.isTraced ? new SimulationTrace() : undefined;
     this.#watch = new SimulationWatch({ trace: this.#trace, maxTombstones: this.settings.maxTombstones });
   }
 
   /** Virtual milliseconds since the start. */
   get nowMs(): number {
-    return this.#queue.nowMs;
+    return this.#eventQueue.nowMs;
   }
 
   /** One line for every effect of every node. Empty unless the option `isTraced` is set. */
@@ -111,7 +111,7 @@ export class ClusterSimulation {
    * use this to verify that the fault really occurred.
    */
   faults(): SimulatedFaults {
-    return { ...this.#faults, ...this.network.counters };
+    return { ...this.#faultCounters, ...this.network.counters };
   }
 
   /** Returns the latest instance of a node, even if that instance is no longer running. */
@@ -149,23 +149,23 @@ export class ClusterSimulation {
    * the second process by `networkName`.
    */
   addNamesake(nodeId: string, options: AddNodeOptions & { readonly networkName?: string } = {}): SimulatedNode {
-    const first = this.node(nodeId);
-    const added = this.#addOptions.get(nodeId) ?? {};
-    this.#addOptions.set(nodeId, { ...added, ...options });
-    const second = this.#startInstance(nodeId, {
+    const originalNode = this.node(nodeId);
+    const addOptions = this.#addOptions.get(nodeId) ?? {};
+    this.#addOptions.set(nodeId, { ...addOptions, ...options });
+    const duplicateNode = this.#startInstance(nodeId, {
       host: this.#instanceCount + NEW_HOST_OFFSET,
       clockBackMs: 0,
       networkName: options.networkName ?? `${nodeId}-twin`,
     });
-    this.#nodes.set(nodeId, first);
-    this.#addOptions.set(nodeId, added);
-    return second;
+    this.#nodes.set(nodeId, originalNode);
+    this.#addOptions.set(nodeId, addOptions);
+    return duplicateNode;
   }
 
   /** Kills a node, which therefore sends no leave message. */
   crash(nodeId: string): void {
     this.#addToTrace(nodeId, 'crash');
-    this.#faults.crashes += 1;
+    this.#faultCounters.crashes += 1;
     this.node(nodeId).crash();
   }
 
@@ -174,15 +174,15 @@ export class ClusterSimulation {
    * killed first.
    */
   restart(nodeId: string, options: RestartOptions = {}): SimulatedNode {
-    const previous = this.node(nodeId);
-    previous.crash();
-    this.#transport.remove(previous);
-    this.#watch.end(previous);
+    const previousNode = this.node(nodeId);
+    previousNode.crash();
+    this.#transport.remove(previousNode);
+    this.#watch.end(previousNode);
     this.#addToTrace(nodeId, 'restart');
-    this.#faults.restarts += 1;
-    if (options.hasNewAddress) this.#faults.addressChanges += 1;
-    if ((options.clockBackMs ?? 0) > 0) this.#faults.clocksSetBack += 1;
-    const host = options.hasNewAddress ? this.#instanceCount + NEW_HOST_OFFSET : hostOfAddress(previous.address);
+    this.#faultCounters.restarts += 1;
+    if (options.hasNewAddress) this.#faultCounters.addressChanges += 1;
+    if ((options.clockBackMs ?? 0) > 0) this.#faultCounters.clocksSetBack += 1;
+    const host = options.hasNewAddress ? this.#instanceCount + NEW_HOST_OFFSET : hostOfAddress(previousNode.address);
     return this.#startInstance(nodeId, { host, clockBackMs: options.clockBackMs ?? 0 });
   }
 
@@ -202,7 +202,7 @@ export class ClusterSimulation {
   /** Makes a node leave the cluster gracefully. */
   leave(nodeId: string): void {
     this.#addToTrace(nodeId, 'leave');
-    this.#faults.leaves += 1;
+    this.#faultCounters.leaves += 1;
     this.node(nodeId).leave();
   }
 
@@ -215,8 +215,8 @@ export class ClusterSimulation {
     const node = this.node(nodeId);
     this.#addToTrace(nodeId, `pause ${forMs} ${place}`);
     if (!node.pause()) return;
-    this.#faults.stalls[place] += 1;
-    this.#queue.after(forMs, () => node.resume(place));
+    this.#faultCounters.stalls[place] += 1;
+    this.#eventQueue.after(forMs, () => node.resume(place));
   }
 
   /**
@@ -225,8 +225,8 @@ export class ClusterSimulation {
    */
   slow(nodeId: string, options: SlowOptions): ActiveRule {
     this.#addToTrace(nodeId, `slow ${JSON.stringify(options)}`);
-    this.#faults.slowNodes += 1;
-    return stallRepeatedly(this.node(nodeId), { ...options, queue: this.#queue });
+    this.#faultCounters.slowNodes += 1;
+    return stallRepeatedly(this.node(nodeId), { ...options, queue: this.#eventQueue });
   }
 
   /**
@@ -234,21 +234,21 @@ export class ClusterSimulation {
    * invariant checkers then allow nodes to accept these updates.
    */
   lie(liar: string, to: string, updates: readonly NewsPart[]): void {
-    const from = this.node(liar);
+    const lyingNode = this.node(liar);
     const writer = new ByteWriter();
-    writeHeader(writer, from.swim.node(liar) as NodeInfo);
+    writeHeader(writer, lyingNode.swim.node(liar) as NodeInfo);
     for (const part of updates) {
       this.#watch.lie({ ...part, state: part.kind });
       writePart(writer, part);
     }
-    this.#transport.sendDatagram(from, this.node(to).gossipAddress, writer.take());
+    this.#transport.sendDatagram(lyingNode, this.node(to).gossipAddress, writer.take());
   }
 
   /** Runs the simulation for `forMs` milliseconds of virtual time. */
   run(forMs: number): void {
-    const endMs = this.#queue.nowMs + forMs;
+    const endMs = this.#eventQueue.nowMs + forMs;
     this.#runTo(endMs);
-    this.#queue.advanceTo(endMs);
+    this.#eventQueue.advanceTo(endMs);
   }
 
   /**
@@ -260,16 +260,16 @@ export class ClusterSimulation {
     isReached: () => boolean,
     options: { readonly withinMs: number; readonly everyMs?: number; readonly what?: string },
   ): number {
-    const startMs = this.#queue.nowMs;
+    const startMs = this.#eventQueue.nowMs;
     while (!isReached()) {
-      if (this.#queue.nowMs - startMs >= options.withinMs) {
+      if (this.#eventQueue.nowMs - startMs >= options.withinMs) {
         throw new Error(
           `Seed ${this.seed}: ${options.what ?? 'the condition'} was not reached within ${options.withinMs} ms`,
         );
       }
       this.run(options.everyMs ?? 10);
     }
-    return this.#queue.nowMs - startMs;
+    return this.#eventQueue.nowMs - startMs;
   }
 
   /**
@@ -285,7 +285,7 @@ export class ClusterSimulation {
    * tags, and sees no other node as alive or suspect.
    */
   isConverged(): boolean {
-    return this.#oneView.isReached(this.running());
+    return this.#convergenceCheck.isReached(this.running());
   }
 
   /** Returns the events of one kind that the latest instance of a node has emitted, in order. */
@@ -304,8 +304,8 @@ export class ClusterSimulation {
   ): SimulatedNode {
     this.#instanceCount += 1;
     const { seeds, tags = {}, clusterName = 'simulation' } = this.#addOptions.get(nodeId) ?? {};
-    const first = this.#nodes.keys().next().value;
-    const seedIds = (seeds ?? (first === undefined ? [] : [first])).filter(
+    const firstNodeId = this.#nodes.keys().next().value;
+    const seedIds = (seeds ?? (firstNodeId === undefined ? [] : [firstNodeId])).filter(
       (seed) => seed !== nodeId && this.#nodes.has(seed),
     );
     const node = new SimulatedNode(
@@ -313,7 +313,7 @@ export class ClusterSimulation {
         nodeId,
         networkName: instance.networkName ?? nodeId,
         life: this.#instanceCount,
-        epoch: FIRST_EPOCH + Math.floor(this.#queue.nowMs) - instance.clockBackMs,
+        epoch: FIRST_EPOCH + Math.floor(this.#eventQueue.nowMs) - instance.clockBackMs,
         ...addressesOfHost(instance.host),
         seeds: seedIds,
         clusterName,
@@ -325,12 +325,12 @@ export class ClusterSimulation {
         random: seededRandom(Math.imul(this.seed, 0x9e3779b1) + this.#instanceCount * 0x85ebca6b),
       },
       {
-        queue: this.#queue,
+        queue: this.#eventQueue,
         sendDatagram: (from, to, bytes) => this.#transport.sendDatagram(from, to, bytes),
         call: (from, request) => this.#transport.call(from, request),
         resolve: (seed) => this.#nodes.get(seed)?.address,
-        watch: (watched, effect) => this.#watch.effect(watched, effect, this.#queue.nowMs),
-        stepped: (stepped) => this.#watch.afterStep(stepped, this.#queue.nowMs),
+        watch: (watched, effect) => this.#watch.effect(watched, effect, this.#eventQueue.nowMs),
+        stepped: (stepped) => this.#watch.afterStep(stepped, this.#eventQueue.nowMs),
         recordOverflow: () => this.#recordOverflow(),
       },
     );
@@ -342,20 +342,22 @@ export class ClusterSimulation {
   }
 
   #runTo(endMs: number): void {
-    const running = (): readonly SimulatedNode[] => this.running();
+    const runningNodes = (): readonly SimulatedNode[] => this.running();
     try {
-      while (this.#queue.step(endMs)) this.#watch.inspectPeriodically(this.#queue.nowMs, running);
+      while (this.#eventQueue.step(endMs)) this.#watch.inspectPeriodically(this.#eventQueue.nowMs, runningNodes);
     } catch (error) {
-      throw new Error(`Seed ${this.seed}, at ${this.#queue.nowMs.toFixed(3)} ms: ${String(error)}`, { cause: error });
+      throw new Error(`Seed ${this.seed}, at ${this.#eventQueue.nowMs.toFixed(3)} ms: ${String(error)}`, {
+        cause: error,
+      });
     }
   }
 
   #recordOverflow(): void {
-    this.#faults.overflows += 1;
+    this.#faultCounters.overflows += 1;
   }
 
   #addToTrace(nodeId: string, what: string): void {
-    this.#trace?.addText(this.#queue.nowMs, nodeId, what);
+    this.#trace?.addText(this.#eventQueue.nowMs, nodeId, what);
   }
 }
 
@@ -379,15 +381,15 @@ export interface SlowOptions {
 function stallRepeatedly(node: SimulatedNode, options: SlowOptions & { readonly queue: EventQueue }): ActiveRule {
   const { stallMs, everyMs, what = 'loop', queue } = options;
   let isOver = false;
-  const stall = (): void => {
+  const stallOnce = (): void => {
     if (isOver || !node.isRunning) return;
-    queue.after(everyMs, stall);
+    queue.after(everyMs, stallOnce);
     if (what === 'messages') {
       node.setDeaf(true);
       queue.after(stallMs, () => node.setDeaf(false));
     } else if (node.pause()) queue.after(stallMs, () => node.resume());
   };
-  stall();
+  stallOnce();
   return {
     remove: () => {
       isOver = true;

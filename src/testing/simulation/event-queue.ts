@@ -5,7 +5,7 @@
  */
 export class EventQueue {
   readonly #heap: ScheduledAction[] = [];
-  #order = 0;
+  #nextSequence = 0;
   #nowMs = 0;
 
   get nowMs(): number {
@@ -19,8 +19,8 @@ export class EventQueue {
 
   /** Schedules `action` to run after `delayMs` milliseconds of virtual time. */
   after(delayMs: number, action: () => void): ScheduledAction {
-    this.#order += 1;
-    const entry = new ScheduledAction(this.#nowMs + Math.max(0, delayMs), this.#order, action);
+    this.#nextSequence += 1;
+    const entry = new ScheduledAction(this.#nowMs + Math.max(0, delayMs), this.#nextSequence, action);
     this.#heap.push(entry);
     this.#siftUp(this.#heap.length - 1);
     return entry;
@@ -32,12 +32,12 @@ export class EventQueue {
    */
   step(limitMs: number): boolean {
     for (;;) {
-      const next = this.#heap[0];
-      if (next === undefined || next.atMs > limitMs) return false;
+      const nextAction = this.#heap[0];
+      if (nextAction === undefined || nextAction.atMs > limitMs) return false;
       this.#pop();
-      const { action } = next;
+      const { action } = nextAction;
       if (action === undefined) continue;
-      this.#nowMs = next.atMs;
+      this.#nowMs = nextAction.atMs;
       action();
       return true;
     }
@@ -52,9 +52,9 @@ export class EventQueue {
   }
 
   #pop(): void {
-    const last = this.#heap.pop() as ScheduledAction;
+    const lastAction = this.#heap.pop() as ScheduledAction;
     if (this.#heap.length === 0) return;
-    this.#heap[0] = last;
+    this.#heap[0] = lastAction;
     this.#siftDown(0);
   }
 
@@ -63,10 +63,10 @@ export class EventQueue {
     let index = start;
     const entry = heap[index] as ScheduledAction;
     while (index > 0) {
-      const parent = (index - 1) >> 1;
-      if (!isBefore(entry, heap[parent] as ScheduledAction)) break;
-      heap[index] = heap[parent] as ScheduledAction;
-      index = parent;
+      const parentIndex = (index - 1) >> 1;
+      if (!isBefore(entry, heap[parentIndex] as ScheduledAction)) break;
+      heap[index] = heap[parentIndex] as ScheduledAction;
+      index = parentIndex;
     }
     heap[index] = entry;
   }
@@ -76,13 +76,16 @@ export class EventQueue {
     let index = start;
     const entry = heap[index] as ScheduledAction;
     for (;;) {
-      let child = 2 * index + 1;
-      if (child >= heap.length) break;
-      if (child + 1 < heap.length && isBefore(heap[child + 1] as ScheduledAction, heap[child] as ScheduledAction))
-        child += 1;
-      if (!isBefore(heap[child] as ScheduledAction, entry)) break;
-      heap[index] = heap[child] as ScheduledAction;
-      index = child;
+      let childIndex = 2 * index + 1;
+      if (childIndex >= heap.length) break;
+      if (
+        childIndex + 1 < heap.length &&
+        isBefore(heap[childIndex + 1] as ScheduledAction, heap[childIndex] as ScheduledAction)
+      )
+        childIndex += 1;
+      if (!isBefore(heap[childIndex] as ScheduledAction, entry)) break;
+      heap[index] = heap[childIndex] as ScheduledAction;
+      index = childIndex;
     }
     heap[index] = entry;
   }
@@ -141,15 +144,15 @@ export interface WaitingInput {
 export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPlace): readonly WaitingInput[] {
   const timers = waiting.filter(({ kind }) => kind === 'timer');
   const readAtFirst = place === 'io' ? 2 * READ_AT_ONCE - 1 : READ_AT_ONCE;
-  const early: WaitingInput[] = [];
-  const late: WaitingInput[] = [];
-  let datagrams = 0;
+  const inputsBeforeTimers: WaitingInput[] = [];
+  const inputsAfterTimers: WaitingInput[] = [];
+  let datagramCount = 0;
   for (const input of waiting) {
     if (input.kind === 'timer') continue;
-    if (input.kind === 'datagram') datagrams += 1;
-    (input.kind === 'call' || datagrams <= readAtFirst ? early : late).push(input);
+    if (input.kind === 'datagram') datagramCount += 1;
+    (input.kind === 'call' || datagramCount <= readAtFirst ? inputsBeforeTimers : inputsAfterTimers).push(input);
   }
-  return [...early, ...timers, ...late];
+  return [...inputsBeforeTimers, ...timers, ...inputsAfterTimers];
 }
 
 /**
@@ -158,12 +161,12 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
  * node's start to the beginning of the stall. Returns 0 if the tick is only slightly late.
  */
 export function noticedStallMs(stallMs: number, sinceStartMs: number): number {
-  const lateMs = stallMs + (sinceStartMs % TICK_MS) - TICK_MS;
-  return lateMs < TOLERANCE_MS ? 0 : lateMs;
+  const lateMs = stallMs + (sinceStartMs % STALL_CHECK_TICK_MS) - STALL_CHECK_TICK_MS;
+  return lateMs < STALL_TOLERANCE_MS ? 0 : lateMs;
 }
 
 /** The number of datagrams that libuv reads from one socket in one iteration of the event loop. */
 export const READ_AT_ONCE = 32;
 
-const TICK_MS = 100;
-const TOLERANCE_MS = 50;
+const STALL_CHECK_TICK_MS = 100;
+const STALL_TOLERANCE_MS = 50;

@@ -26,7 +26,7 @@ export class SimulatedCalls {
   pingsSent = 0;
   readonly #node: SimulatedNode;
   readonly #environment: NodeEnvironment;
-  readonly #apply: (effects: readonly SwimEffect[]) => void;
+  readonly #applyEffects: (effects: readonly SwimEffect[]) => void;
   readonly #writer = new ByteWriter();
   readonly #joinResponders = new Map<number, (bytes: Uint8Array) => void>();
   #nextToken = 1;
@@ -35,7 +35,7 @@ export class SimulatedCalls {
   constructor(node: SimulatedNode, environment: NodeEnvironment, apply: (effects: readonly SwimEffect[]) => void) {
     this.#node = node;
     this.#environment = environment;
-    this.#apply = apply;
+    this.#applyEffects = apply;
   }
 
   /** The number of join requests to which this node has not replied yet. */
@@ -48,16 +48,16 @@ export class SimulatedCalls {
    */
   ping({ token, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): void {
     this.pingsSent += 1;
-    const report = (result: ReliablePingResult): void =>
-      this.#apply(this.#node.swim.handleReliablePingResult(token, result, this.#now));
+    const reportResult = (result: ReliablePingResult): void =>
+      this.#applyEffects(this.#node.swim.handleReliablePingResult(token, result, this.#nowMs));
     this.#environment.call(this.#node, {
       address,
       timeoutMs,
       handle: (server, respond) => {
         respond(this.#encode(joinRequestCodec, server.swim.createJoinRequest()));
       },
-      onResponse: (bytes) => report({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),
-      onFailure: () => report({ kind: 'failed' }),
+      onResponse: (bytes) => reportResult({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),
+      onFailure: () => reportResult({ kind: 'failed' }),
     });
   }
 
@@ -67,22 +67,22 @@ export class SimulatedCalls {
    */
   joinSeeds(reason: 'start' | 'alone' | 'periodic'): void {
     const { swim, seeds, address: own } = this.#node;
-    const alive = new Set(
+    const aliveAddresses = new Set(
       reason === 'periodic' ? swim.nodes().flatMap((node) => (node.state === 'alive' ? [node.address] : [])) : [],
     );
     const addresses = seeds
       .map((nodeId) => this.#environment.resolve(nodeId))
       .filter((address) => address !== undefined);
-    const targets = addresses.filter((address) => address !== own && !alive.has(address));
+    const targets = addresses.filter((address) => address !== own && !aliveAddresses.has(address));
     for (const address of targets.slice(0, SEEDS_AT_ONCE)) {
       const request = swim.createJoinRequest();
-      const sent = this.#encode(joinRequestCodec, request);
+      const requestBytes = this.#encode(joinRequestCodec, request);
       this.#environment.call(this.#node, {
         address,
         timeoutMs: CALL_TIMEOUT_MS,
-        handle: (server, respond) => server.calls.#serveJoin(sent, respond),
+        handle: (server, respond) => server.calls.#serveJoin(requestBytes, respond),
         onResponse: (bytes) =>
-          this.#apply(swim.handleJoinReply(joinReplyCodec.decode(new ByteReader(bytes)), request, this.#now)),
+          this.#applyEffects(swim.handleJoinReply(joinReplyCodec.decode(new ByteReader(bytes)), request, this.#nowMs)),
         onFailure: () => {},
       });
     }
@@ -96,17 +96,17 @@ export class SimulatedCalls {
 
   /** Exchanges membership views with the node at an address. */
   sync(address: string, request: SyncRequest = this.#node.swim.createSyncRequest()): void {
-    const sent = this.#encode(syncRequestCodec, request);
+    const requestBytes = this.#encode(syncRequestCodec, request);
     this.#environment.call(this.#node, {
       address,
       timeoutMs: CALL_TIMEOUT_MS,
-      handle: (server, respond) => server.calls.#serveSync(sent, respond),
+      handle: (server, respond) => server.calls.#serveSync(requestBytes, respond),
       onResponse: (bytes) => {
         const { followUp, effects } = this.#node.swim.handleSyncReply(
           syncReplyCodec.decode(new ByteReader(bytes)),
-          this.#now,
+          this.#nowMs,
         );
-        this.#apply(effects);
+        this.#applyEffects(effects);
         if (followUp !== undefined) this.sync(address, followUp);
       },
       onFailure: () => {},
@@ -118,30 +118,32 @@ export class SimulatedCalls {
    * gossip.
    */
   fetchTags({ token, address, request, timeoutMs }: Extract<SwimEffect, { readonly kind: 'fetchTags' }>): void {
-    const report = (result: TagsFetchResult): void =>
-      this.#apply(this.#node.swim.handleTagsResult(token, result, this.#now));
-    const sent = this.#encode(tagsRequestCodec, request);
+    const reportResult = (result: TagsFetchResult): void =>
+      this.#applyEffects(this.#node.swim.handleTagsResult(token, result, this.#nowMs));
+    const requestBytes = this.#encode(tagsRequestCodec, request);
     this.#environment.call(this.#node, {
       address,
       timeoutMs,
-      handle: (server, respond) => server.calls.#serveTags(sent, respond),
-      onResponse: (bytes) => report({ kind: 'answered', reply: tagsReplyCodec.decode(new ByteReader(bytes)) }),
-      onFailure: () => report({ kind: 'failed' }),
+      handle: (server, respond) => server.calls.#serveTags(requestBytes, respond),
+      onResponse: (bytes) => reportResult({ kind: 'answered', reply: tagsReplyCodec.decode(new ByteReader(bytes)) }),
+      onFailure: () => reportResult({ kind: 'failed' }),
     });
   }
 
   #serveJoin(request: Uint8Array, respond: (bytes: Uint8Array) => void): void {
     const token = this.#nextToken++;
     this.#joinResponders.set(token, respond);
-    this.#apply(this.#node.swim.handleJoinRequest(joinRequestCodec.decode(new ByteReader(request)), token, this.#now));
+    this.#applyEffects(
+      this.#node.swim.handleJoinRequest(joinRequestCodec.decode(new ByteReader(request)), token, this.#nowMs),
+    );
   }
 
   #serveSync(request: Uint8Array, respond: (bytes: Uint8Array) => void): void {
     const { reply, effects } = this.#node.swim.handleSyncRequest(
       syncRequestCodec.decode(new ByteReader(request)),
-      this.#now,
+      this.#nowMs,
     );
-    this.#apply(effects);
+    this.#applyEffects(effects);
     if (reply !== undefined) respond(this.#encode(syncReplyCodec, reply));
   }
 
@@ -158,7 +160,7 @@ export class SimulatedCalls {
     return this.#writer.take();
   }
 
-  get #now(): number {
+  get #nowMs(): number {
     return this.#environment.queue.nowMs;
   }
 }

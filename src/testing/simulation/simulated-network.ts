@@ -74,7 +74,7 @@ export class SimulatedNetwork {
 
   constructor(random: Random, conditions: Partial<NetworkConditions> = {}) {
     this.#random = random;
-    this.#conditions = { ...DEFAULTS, ...conditions };
+    this.#conditions = { ...DEFAULT_CONDITIONS, ...conditions };
   }
 
   /** Changes the given conditions for all messages that are sent from now on. */
@@ -86,7 +86,7 @@ export class SimulatedNetwork {
    * Applies extra loss, delay, duplication or reordering to some links, until the rule is removed.
    */
   addRule(rule: LinkRule): ActiveRule {
-    return this.#add(compileRule(rule));
+    return this.#addCompiledRule(compileRule(rule));
   }
 
   /** Cuts all links between two groups, in both directions or only from the first to the second. */
@@ -112,7 +112,7 @@ export class SimulatedNetwork {
    */
   split(groups: readonly (readonly string[])[]): ActiveRule {
     this.counters.partitions += 1;
-    return this.#add(compileSplit(groups));
+    return this.#addCompiledRule(compileSplit(groups));
   }
 
   /** Removes all link rules and partitions. */
@@ -130,11 +130,12 @@ export class SimulatedNetwork {
     if (this.#isLost(rules)) {
       this.counters.lost += 1;
       if (rules.some(({ loss }) => loss >= 1)) this.counters.cut += 1;
-      return NO_COPY;
+      return NO_DELIVERIES;
     }
     const { duplicates } = this.#conditions;
-    const isDoubled = this.#happens(duplicates) || rules.some((rule) => this.#happens(rule.duplicates));
-    if (!isDoubled) return [this.#datagramDelay(rules)];
+    const isDuplicated =
+      this.#happensByChance(duplicates) || rules.some((rule) => this.#happensByChance(rule.duplicates));
+    if (!isDuplicated) return [this.#datagramDelay(rules)];
     this.counters.duplicated += 1;
     return [this.#datagramDelay(rules), this.#datagramDelay(rules)];
   }
@@ -145,7 +146,7 @@ export class SimulatedNetwork {
    */
   carryCall(from: string, to: string): number | undefined {
     const rules = this.#rulesFor(from, to, 'all');
-    let delayMs = this.#delay(rules);
+    let delayMs = this.#drawDelayMs(rules);
     for (let tries = 0; tries < MAX_CALL_TRIES; tries++) {
       if (!this.#isLost(rules)) return delayMs;
       delayMs += RESEND_AFTER_MS;
@@ -154,7 +155,7 @@ export class SimulatedNetwork {
     return undefined;
   }
 
-  #add(rule: CompiledRule): ActiveRule {
+  #addCompiledRule(rule: CompiledRule): ActiveRule {
     this.#rules.push(rule);
     return {
       remove: () => {
@@ -169,42 +170,45 @@ export class SimulatedNetwork {
   }
 
   #isLost(rules: readonly CompiledRule[]): boolean {
-    return this.#happens(this.#conditions.loss) || rules.some(({ loss }) => loss >= 1 || this.#happens(loss));
+    return (
+      this.#happensByChance(this.#conditions.loss) || rules.some(({ loss }) => loss >= 1 || this.#happensByChance(loss))
+    );
   }
 
   #datagramDelay(rules: readonly CompiledRule[]): number {
-    const delayMs = this.#delay(rules);
+    const delayMs = this.#drawDelayMs(rules);
     const { reordered, reorderMs } = this.#conditions;
-    if (!this.#happens(reordered) && !rules.some((rule) => this.#happens(rule.reordered))) return delayMs;
+    if (!this.#happensByChance(reordered) && !rules.some((rule) => this.#happensByChance(rule.reordered)))
+      return delayMs;
     this.counters.reordered += 1;
     return delayMs + this.#random.next() * reorderMs;
   }
 
-  #delay(rules: readonly CompiledRule[]): number {
-    let delayMs = this.#between(this.#conditions.delayMs);
+  #drawDelayMs(rules: readonly CompiledRule[]): number {
+    let delayMs = this.#randomBetween(this.#conditions.delayMs);
     for (const rule of rules) {
       if (rule.delayMs === undefined) continue;
-      delayMs += this.#between(rule.delayMs);
+      delayMs += this.#randomBetween(rule.delayMs);
       this.counters.delayed += 1;
     }
     return delayMs;
   }
 
-  #between([shortest, longest]: readonly [number, number]): number {
+  #randomBetween([shortest, longest]: readonly [number, number]): number {
     return shortest + this.#random.next() * (longest - shortest);
   }
 
   /**
    * Returns true with the probability `share`. No random number is consumed if the probability is 0.
    */
-  #happens(share: number): boolean {
+  #happensByChance(share: number): boolean {
     return share > 0 && this.#random.next() < share;
   }
 }
 
-const DEFAULTS: NetworkConditions = { delayMs: [1, 5], loss: 0, duplicates: 0, reordered: 0, reorderMs: 200 };
+const DEFAULT_CONDITIONS: NetworkConditions = { delayMs: [1, 5], loss: 0, duplicates: 0, reordered: 0, reorderMs: 200 };
 const NO_RULES: readonly CompiledRule[] = [];
-const NO_COPY: readonly number[] = [];
+const NO_DELIVERIES: readonly number[] = [];
 const MAX_CALL_TRIES = 8;
 const RESEND_AFTER_MS = 50;
 
@@ -257,12 +261,12 @@ interface CompiledRule {
 }
 
 function compileRule(rule: LinkRule): CompiledRule {
-  const from = rule.from && new Set(rule.from);
-  const to = rule.to && new Set(rule.to);
+  const senderIds = rule.from && new Set(rule.from);
+  const receiverIds = rule.to && new Set(rule.to);
   const { loss = 0, duplicates = 0, reordered = 0, delayMs, scope = 'all' } = rule;
-  const concerns = (sender: string, receiver: string): boolean =>
-    from?.has(sender) !== false && to?.has(receiver) !== false;
-  return { scope, loss, duplicates, reordered, delayMs, concerns };
+  const appliesToLink = (sender: string, receiver: string): boolean =>
+    senderIds?.has(sender) !== false && receiverIds?.has(receiver) !== false;
+  return { scope, loss, duplicates, reordered, delayMs, concerns: appliesToLink };
 }
 
 /**
@@ -270,15 +274,19 @@ function compileRule(rule: LinkRule): CompiledRule {
  * group.
  */
 function compileSplit(groups: readonly (readonly string[])[]): CompiledRule {
-  const groupsOf = new Map<string, Set<number>>();
+  const groupsByNode = new Map<string, Set<number>>();
   groups.forEach((group, index) => {
-    for (const nodeId of group) groupsOf.set(nodeId, (groupsOf.get(nodeId) ?? new Set()).add(index));
+    for (const nodeId of group) groupsByNode.set(nodeId, (groupsByNode.get(nodeId) ?? new Set()).add(index));
   });
-  const concerns = (sender: string, receiver: string): boolean => {
-    const [a, b] = [groupsOf.get(sender), groupsOf.get(receiver)];
-    return a !== undefined && b !== undefined && ![...a].some((group) => b.has(group));
+  const appliesToLink = (sender: string, receiver: string): boolean => {
+    const [senderGroups, receiverGroups] = [groupsByNode.get(sender), groupsByNode.get(receiver)];
+    return (
+      senderGroups !== undefined &&
+      receiverGroups !== undefined &&
+      ![...senderGroups].some((group) => receiverGroups.has(group))
+    );
   };
-  return { scope: 'all', loss: 1, duplicates: 0, reordered: 0, delayMs: undefined, concerns };
+  return { scope: 'all', loss: 1, duplicates: 0, reordered: 0, delayMs: undefined, concerns: appliesToLink };
 }
 
 /** Counts the faults that were injected into the nodes of a simulation. */

@@ -64,7 +64,7 @@ export class SimulatedNode {
   readonly #environment: NodeEnvironment;
   readonly #timers = new Map<number, ScheduledAction>();
   readonly #startedMs: number;
-  readonly #gate = new InputGate();
+  readonly #inputGate = new InputGate();
 
   constructor(options: SimulatedNodeOptions, environment: NodeEnvironment) {
     const { nodeId, address, gossipAddress, seeds, settings } = options;
@@ -76,15 +76,15 @@ export class SimulatedNode {
     this.seeds = seeds;
     this.#environment = environment;
     this.#startedMs = environment.queue.nowMs;
-    const phi = new PhiDetector(nodeId, options.phi, settings.heartbeatIntervalMs);
+    const phiDetector = new PhiDetector(nodeId, options.phi, settings.heartbeatIntervalMs);
     this.swim = new Swim({
       ...options,
       hasSeeds: seeds.length > 0,
-      phi,
+      phi: phiDetector,
       partition: new PartitionDetector(nodeId, options.partition),
       hashTags,
     });
-    this.calls = new SimulatedCalls(this, environment, (effects) => this.#apply(effects));
+    this.calls = new SimulatedCalls(this, environment, (effects) => this.#applyEffects(effects));
   }
 
   get isRunning(): boolean {
@@ -92,12 +92,12 @@ export class SimulatedNode {
   }
 
   start(): void {
-    this.#apply(this.swim.start(this.#now));
+    this.#applyEffects(this.swim.start(this.#nowMs));
   }
 
   /** Delivers a datagram to the node's engine, or buffers it while the node is stalled. */
   receive(bytes: Uint8Array, from: string): void {
-    this.#whenAwake('datagram', () => this.#apply(this.swim.handleDatagram(bytes, from, this.#now)));
+    this.#whenAwake('datagram', () => this.#applyEffects(this.swim.handleDatagram(bytes, from, this.#nowMs)));
   }
 
   /**
@@ -117,23 +117,23 @@ export class SimulatedNode {
   }
 
   setTags(tags: Tags): void {
-    this.#apply(this.swim.setTags(tags, this.#now));
+    this.#applyEffects(this.swim.setTags(tags, this.#nowMs));
   }
 
   /** Makes the node keep the loads of the given nodes up to date. */
   followLoads(nodeIds: readonly string[]): void {
-    this.#apply(this.swim.followLoads(nodeIds, this.#now));
+    this.#applyEffects(this.swim.followLoads(nodeIds, this.#nowMs));
   }
 
   forgetMissingNodes(): void {
     this.isGivingUp = true;
-    this.#apply(this.swim.forgetMissingNodes(this.#now));
+    this.#applyEffects(this.swim.forgetMissingNodes(this.#nowMs));
     this.isGivingUp = false;
   }
 
   leave(): void {
     this.phase = 'leaving';
-    this.#apply(this.swim.leave(this.#now));
+    this.#applyEffects(this.swim.leave(this.#nowMs));
   }
 
   /**
@@ -144,7 +144,7 @@ export class SimulatedNode {
     this.phase = 'gone';
     for (const timer of this.#timers.values()) timer.cancel();
     this.#timers.clear();
-    this.#gate.clear();
+    this.#inputGate.clear();
   }
 
   /**
@@ -152,8 +152,8 @@ export class SimulatedNode {
    * false if the event loop is already blocked.
    */
   pause(): boolean {
-    if (this.#gate.isStalled) return false;
-    this.#gate.stall(this.#now);
+    if (this.#inputGate.isStalled) return false;
+    this.#inputGate.stall(this.#nowMs);
     return true;
   }
 
@@ -162,11 +162,11 @@ export class SimulatedNode {
    * would.
    */
   resume(place: StallPlace = 'timer'): void {
-    const sinceMs = this.#gate.endStall();
-    if (sinceMs === undefined || this.phase === 'gone') return;
-    const noticedMs = noticedStallMs(this.#now - sinceMs, sinceMs - this.#startedMs);
-    if (noticedMs > 0) this.#apply(this.swim.noteStall(noticedMs, this.#now));
-    this.#gate.release(place, () => this.isRunning);
+    const stalledSinceMs = this.#inputGate.endStall();
+    if (stalledSinceMs === undefined || this.phase === 'gone') return;
+    const noticedMs = noticedStallMs(this.#nowMs - stalledSinceMs, stalledSinceMs - this.#startedMs);
+    if (noticedMs > 0) this.#applyEffects(this.swim.noteStall(noticedMs, this.#nowMs));
+    this.#inputGate.release(place, () => this.isRunning);
   }
 
   /**
@@ -174,8 +174,8 @@ export class SimulatedNode {
    * false, the node handles the buffered messages and reads normally again.
    */
   setDeaf(isDeaf: boolean): void {
-    this.#gate.setDeaf(isDeaf);
-    if (!isDeaf) this.#gate.release('timer', () => this.isRunning);
+    this.#inputGate.setDeaf(isDeaf);
+    if (!isDeaf) this.#inputGate.release('timer', () => this.isRunning);
   }
 
   /** Returns this node's view of the cluster. */
@@ -191,16 +191,16 @@ export class SimulatedNode {
   }
 
   /** Checks and carries out the effects that one call of the engine has returned. */
-  #apply(effects: readonly SwimEffect[]): void {
+  #applyEffects(effects: readonly SwimEffect[]): void {
     for (const effect of effects) {
       if (this.phase === 'gone') return;
       this.#environment.watch(this, effect);
-      this.#carryOut(effect);
+      this.#applyEffect(effect);
     }
     this.#environment.stepped(this);
   }
 
-  #carryOut(effect: SwimEffect): void {
+  #applyEffect(effect: SwimEffect): void {
     switch (effect.kind) {
       case 'sendDatagram':
         return this.#environment.sendDatagram(this, effect.to, effect.bytes);
@@ -221,7 +221,7 @@ export class SimulatedNode {
         this.#timers.delete(effect.timer.generation);
         return;
       case 'emit':
-        this.events.push({ atMs: this.#now, event: effect.event });
+        this.events.push({ atMs: this.#nowMs, event: effect.event });
         return;
       case 'nameConflict':
         if (effect.isLocal) this.crash();
@@ -246,16 +246,16 @@ export class SimulatedNode {
   #schedule(timer: SwimTimer, afterMs: number): void {
     const action = this.#environment.queue.after(afterMs, () => {
       this.#timers.delete(timer.generation);
-      this.#whenAwake('timer', () => this.#apply(this.swim.handleTimer(timer, this.#now)));
+      this.#whenAwake('timer', () => this.#applyEffects(this.swim.handleTimer(timer, this.#nowMs)));
     });
     this.#timers.set(timer.generation, action);
   }
 
   #whenAwake(kind: WaitingInput['kind'], action: () => void): void {
-    if (this.phase !== 'gone' && !this.#gate.pass(kind, action)) this.#environment.recordOverflow();
+    if (this.phase !== 'gone' && !this.#inputGate.pass(kind, action)) this.#environment.recordOverflow();
   }
 
-  get #now(): number {
+  get #nowMs(): number {
     return this.#environment.queue.nowMs;
   }
 }
@@ -274,9 +274,9 @@ export function hashTags(encoded: Uint8Array): string {
  */
 class InputGate {
   #stalledSinceMs: number | undefined;
-  #isDeaf = false;
-  #waiting: WaitingInput[] = [];
-  #datagrams = 0;
+  #isInputBlocked = false;
+  #waitingInputs: WaitingInput[] = [];
+  #waitingDatagrams = 0;
 
   get isStalled(): boolean {
     return this.#stalledSinceMs !== undefined;
@@ -287,12 +287,12 @@ class InputGate {
    * a datagram that is dropped because the socket's buffer is full.
    */
   pass(kind: WaitingInput['kind'], action: () => void): boolean {
-    const mustWait = this.#stalledSinceMs !== undefined || (this.#isDeaf && kind !== 'timer');
+    const mustWait = this.#stalledSinceMs !== undefined || (this.#isInputBlocked && kind !== 'timer');
     if (!mustWait) action();
-    else if (kind === 'datagram' && this.#datagrams >= SOCKET_BUFFER_DATAGRAMS) return false;
+    else if (kind === 'datagram' && this.#waitingDatagrams >= SOCKET_BUFFER_DATAGRAMS) return false;
     else {
-      if (kind === 'datagram') this.#datagrams += 1;
-      this.#waiting.push({ kind, action });
+      if (kind === 'datagram') this.#waitingDatagrams += 1;
+      this.#waitingInputs.push({ kind, action });
     }
     return true;
   }
@@ -306,13 +306,13 @@ class InputGate {
    * stalled.
    */
   endStall(): number | undefined {
-    const sinceMs = this.#stalledSinceMs;
+    const stalledSinceMs = this.#stalledSinceMs;
     this.#stalledSinceMs = undefined;
-    return sinceMs;
+    return stalledSinceMs;
   }
 
   setDeaf(isDeaf: boolean): void {
-    this.#isDeaf = isDeaf;
+    this.#isInputBlocked = isDeaf;
   }
 
   /**
@@ -321,15 +321,15 @@ class InputGate {
    */
   release(place: StallPlace, isRunning: () => boolean): void {
     if (this.isStalled) return;
-    const waiting = this.#waiting;
+    const waitingInputs = this.#waitingInputs;
     this.clear();
-    for (const input of orderAfterStall(waiting, place)) if (isRunning()) input.action();
+    for (const input of orderAfterStall(waitingInputs, place)) if (isRunning()) input.action();
   }
 
   /** Discards the buffered input. */
   clear(): void {
-    this.#waiting = [];
-    this.#datagrams = 0;
+    this.#waitingInputs = [];
+    this.#waitingDatagrams = 0;
   }
 }
 

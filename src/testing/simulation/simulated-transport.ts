@@ -8,24 +8,24 @@ import type { SimulatedCall, SimulatedNode } from './simulated-node.ts';
  */
 export class SimulatedTransport {
   readonly #network: SimulatedNetwork;
-  readonly #queue: EventQueue;
-  readonly #byAddress = new Map<string, SimulatedNode>();
+  readonly #eventQueue: EventQueue;
+  readonly #nodesByAddress = new Map<string, SimulatedNode>();
 
   constructor(network: SimulatedNetwork, queue: EventQueue) {
     this.#network = network;
-    this.#queue = queue;
+    this.#eventQueue = queue;
   }
 
   /** Makes a node reachable at its RPC and gossip addresses. */
   add(node: SimulatedNode): void {
-    this.#byAddress.set(node.address, node);
-    this.#byAddress.set(node.gossipAddress, node);
+    this.#nodesByAddress.set(node.address, node);
+    this.#nodesByAddress.set(node.gossipAddress, node);
   }
 
   /** Makes a node's RPC and gossip addresses unreachable. */
   remove(node: SimulatedNode): void {
-    this.#byAddress.delete(node.address);
-    this.#byAddress.delete(node.gossipAddress);
+    this.#nodesByAddress.delete(node.address);
+    this.#nodesByAddress.delete(node.gossipAddress);
   }
 
   /**
@@ -33,10 +33,10 @@ export class SimulatedTransport {
    * receiver is the node that has the address `to` at the time of arrival.
    */
   sendDatagram(from: SimulatedNode, to: string, bytes: Uint8Array): void {
-    const target = this.#byAddress.get(to);
+    const target = this.#nodesByAddress.get(to);
     if (target === undefined) return;
     for (const delayMs of this.#network.carryDatagram(from.networkName, target.networkName)) {
-      this.#queue.after(delayMs, () => this.#byAddress.get(to)?.receive(bytes, from.gossipAddress));
+      this.#eventQueue.after(delayMs, () => this.#nodesByAddress.get(to)?.receive(bytes, from.gossipAddress));
     }
   }
 
@@ -45,29 +45,29 @@ export class SimulatedTransport {
    * refused connection. If the link is cut, the call fails only when it times out.
    */
   call(from: SimulatedNode, call: SimulatedCall): void {
-    const target = this.#byAddress.get(call.address);
+    const target = this.#nodesByAddress.get(call.address);
     const requestDelayMs =
       target === undefined ? CALL_REFUSED_MS : this.#network.carryCall(from.networkName, target.networkName);
-    let isOver = false;
-    const timeout = this.#queue.after(call.timeoutMs, () => end(call.onFailure));
-    let served: SimulatedNode | undefined;
-    const end = (action: () => void): void => {
-      if (isOver) return;
-      isOver = true;
+    let isCallOver = false;
+    const timeout = this.#eventQueue.after(call.timeoutMs, () => endCall(call.onFailure));
+    let servingNode: SimulatedNode | undefined;
+    const endCall = (action: () => void): void => {
+      if (isCallOver) return;
+      isCallOver = true;
       timeout.cancel();
-      served?.countCall(-1);
+      servingNode?.countCall(-1);
       if (from.isRunning) from.handle(action);
     };
     if (requestDelayMs === undefined) return;
-    this.#queue.after(requestDelayMs, () => {
-      const server = this.#byAddress.get(call.address);
-      if (server === undefined || !server.isRunning) return end(call.onFailure);
-      if (isOver) return;
-      served = server;
+    this.#eventQueue.after(requestDelayMs, () => {
+      const server = this.#nodesByAddress.get(call.address);
+      if (server === undefined || !server.isRunning) return endCall(call.onFailure);
+      if (isCallOver) return;
+      servingNode = server;
       server.countCall(1);
       server.handle(() =>
         call.handle(server, (bytes) =>
-          this.#carryResponse({ server, from, bytes }, () => end(() => call.onResponse(bytes))),
+          this.#carryResponse({ server, from, bytes }, () => endCall(() => call.onResponse(bytes))),
         ),
       );
     });
@@ -78,7 +78,7 @@ export class SimulatedTransport {
     deliver: () => void,
   ): void {
     const responseDelayMs = this.#network.carryCall(response.server.networkName, response.from.networkName);
-    if (responseDelayMs !== undefined) this.#queue.after(responseDelayMs, deliver);
+    if (responseDelayMs !== undefined) this.#eventQueue.after(responseDelayMs, deliver);
   }
 }
 

@@ -20,7 +20,7 @@ export interface AutoDialerOptions {
  * The result of each transport that one call of `connect` has tried. The value is undefined while
  * the attempt is still running.
  */
-type Results = Map<Transport, Connection | RpcError | undefined>;
+type DialResults = Map<Transport, Connection | RpcError | undefined>;
 
 /**
  * Connects by racing QUIC against TLS in the style of Happy Eyeballs (RFC 8305), and remembers the
@@ -52,9 +52,9 @@ export class AutoDialer {
     const { quic, tls, headStartMs } = this.#options;
     if (this.#isQuicMissing || options.isRefusedOverQuic) return tls.connect(address, options, signal);
     const deadlineAt = performance.now() + connectTimeoutMs;
-    const results: Results = new Map();
-    const attempt = (transport: Transport) => async (attemptSignal: AbortSignal) => {
-      results.set(transport, undefined);
+    const dialResults: DialResults = new Map();
+    const createAttempt = (transport: Transport) => async (attemptSignal: AbortSignal) => {
+      dialResults.set(transport, undefined);
       const remainingMs = Math.max(1, Math.ceil(deadlineAt - performance.now()));
       try {
         const connection = await transport.connect(
@@ -62,29 +62,29 @@ export class AutoDialer {
           { ...options, connectTimeoutMs: remainingMs },
           attemptSignal,
         );
-        results.set(transport, connection);
+        dialResults.set(transport, connection);
         return connection;
       } catch (error) {
-        results.set(transport, RpcError.from(error, 'UNAVAILABLE'));
+        dialResults.set(transport, RpcError.from(error, 'UNAVAILABLE'));
         throw error;
       }
     };
     const isTlsFirst = (this.#tlsFirstUntil.get(address) ?? 0) > performance.now();
-    const winner = await raceStaggered((isTlsFirst ? [tls, quic] : [quic, tls]).map(attempt), {
+    const winningConnection = await raceStaggered((isTlsFirst ? [tls, quic] : [quic, tls]).map(createAttempt), {
       staggerMs: Math.min(headStartMs, connectTimeoutMs / 2),
       signal,
       discard: (late) => late.close(0, 'another transport answered first'),
       // These errors end the race, because the other transport would fail too. Both check the
       // arguments in the same way, and QUIC accepts no certificate that TLS refuses.
       isFinal: (error) =>
-        error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === results.get(tls)),
-      combine: () => combinedError(address, results),
+        error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === dialResults.get(tls)),
+      combine: () => combinedError(address, dialResults),
     });
-    this.#recordOutcome(address, results, winner);
-    return winner;
+    this.#recordOutcome(address, dialResults, winningConnection);
+    return winningConnection;
   }
 
-  #recordOutcome(address: string, results: Results, winner: Connection): void {
+  #recordOutcome(address: string, results: DialResults, winner: Connection): void {
     const { quic, rememberMs, logger } = this.#options;
     const result = results.get(quic);
     const error = result instanceof RpcError ? result : undefined;
@@ -108,14 +108,19 @@ export class AutoDialer {
  * Builds the error for a `connect` in which every attempt failed. If QUIC could not be used locally
  * at all, its error is left out, and only the error of TLS is reported.
  */
-function combinedError(address: string, results: Results): RpcError {
-  const failed = [...results].flatMap(([{ name }, error]) => (isReportableError(error) ? [{ name, error }] : []));
-  const errors = failed.map(({ error }) => error);
-  const [first] = errors;
-  const single = errors.find(({ code }) => code === 'CANCELLED') ?? (errors.length === 1 ? first : undefined);
-  if (single !== undefined) return single;
-  const cause = errors.find((error) => error.code !== 'UNAVAILABLE') ?? first;
-  const reasons = failed.map(({ name, error }) => `over ${PROTOCOLS.get(name) ?? name}: ${error.message}`);
+function combinedError(address: string, results: DialResults): RpcError {
+  const failedAttempts = [...results].flatMap(([{ name }, error]) =>
+    isReportableError(error) ? [{ name, error }] : [],
+  );
+  const errors = failedAttempts.map(({ error }) => error);
+  const [firstError] = errors;
+  const decisiveError =
+    errors.find(({ code }) => code === 'CANCELLED') ?? (errors.length === 1 ? firstError : undefined);
+  if (decisiveError !== undefined) return decisiveError;
+  const cause = errors.find((error) => error.code !== 'UNAVAILABLE') ?? firstError;
+  const reasons = failedAttempts.map(
+    ({ name, error }) => `over ${PROTOCOL_LABELS.get(name) ?? name}: ${error.message}`,
+  );
   return new RpcError(cause?.code ?? 'UNAVAILABLE', `No connection to ${address}. ${reasons.join('. ')}`, {
     notTaken: errors.every((error) => error.notTaken),
     ...(cause === undefined ? {} : { cause }),
@@ -126,7 +131,7 @@ function isReportableError(result: Connection | RpcError | undefined): result is
   return result instanceof RpcError && !isQuicUnavailable(result) && !isCertificateUnusable(result);
 }
 
-const PROTOCOLS: ReadonlyMap<string, string> = new Map([
+const PROTOCOL_LABELS: ReadonlyMap<string, string> = new Map([
   ['quic', 'QUIC (UDP)'],
   ['tls', 'TLS (TCP)'],
 ]);

@@ -24,13 +24,17 @@ export interface AutoListenParts {
 export async function listenAuto(parts: AutoListenParts, options: ListenOptions): Promise<Listener> {
   const { port } = expectAddress(options.address, 0);
   for (let attempt = 1; ; attempt += 1) {
-    const tls = await parts.tls.listen(options);
+    const tlsListener = await parts.tls.listen(options);
     try {
-      return new AutoListener(tls, await listenQuic(parts, { ...options, address: tls.address }), parts.logger);
+      return new AutoListener(
+        tlsListener,
+        await listenQuic(parts, { ...options, address: tlsListener.address }),
+        parts.logger,
+      );
     } catch (error) {
-      await tls.close();
+      await tlsListener.close();
       const isPortInUse = error instanceof RpcError && error.code === 'ALREADY_EXISTS';
-      if (!isPortInUse || port !== 0 || attempt === MAX_ATTEMPTS) throw error;
+      if (!isPortInUse || port !== 0 || attempt === MAX_PORT_ATTEMPTS) throw error;
     }
   }
 }
@@ -86,7 +90,7 @@ class AutoListener implements Listener {
 }
 
 /** With port 0, how many free TCP ports are tried in search of one whose UDP port is also free. */
-const MAX_ATTEMPTS = 32;
+const MAX_PORT_ATTEMPTS = 32;
 
 export interface AutoTransportOptions {
   readonly quic?: Transport;
@@ -119,7 +123,7 @@ export function autoTransport(options: AllowUndefined<AutoTransportOptions> = {}
     tls = tlsTransport(),
     logger,
     headStartMs = HEAD_START_MS,
-    rememberMs = REMEMBER_MS,
+    rememberMs = DEFAULT_REMEMBER_MS,
   } = options;
   const dialer = new AutoDialer({ quic, tls, headStartMs, rememberMs, logger });
   return {
@@ -130,4 +134,4 @@ export function autoTransport(options: AllowUndefined<AutoTransportOptions> = {}
 }
 
 const HEAD_START_MS = 300;
-const REMEMBER_MS = 60_000;
+const DEFAULT_REMEMBER_MS = 60_000;

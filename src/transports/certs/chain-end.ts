@@ -33,13 +33,13 @@ export function findChainEnd({
 }): ChainEnd | undefined {
   const [leaf, ...sent] = certificatesIn(cert);
   if (leaf === undefined) return undefined;
-  const first = firstToExpire(leaf, { trusted: certificatesIn(ca), sent });
-  const expiresMs = expiryOf(first);
+  const earliestToExpire = firstToExpire(leaf, { trusted: certificatesIn(ca), sent });
+  const expiresMs = expiryOf(earliestToExpire);
   return {
     expiresMs,
-    lifeMs: expiresMs - Date.parse(first.validFrom),
-    subject: subjectOf(first),
-    isAuthority: first !== leaf,
+    lifeMs: expiresMs - Date.parse(earliestToExpire.validFrom),
+    subject: subjectOf(earliestToExpire),
+    isAuthority: earliestToExpire !== leaf,
   };
 }
 
@@ -64,9 +64,13 @@ function firstToExpire(
   // Use each issuer only once, because authorities that have signed each other would cause an
   // endless recursion.
   const isUnused = (other: X509Certificate): boolean => !issuers.includes(other);
-  const rest = { trusted: known.trusted.filter(isUnused), sent: known.sent.filter(isUnused) };
-  const [latest] = issuers.map((issuer) => firstToExpire(issuer, rest)).sort((a, b) => expiryOf(b) - expiryOf(a));
-  return latest !== undefined && expiryOf(latest) <= expiryOf(certificate) ? latest : certificate;
+  const unusedCertificates = { trusted: known.trusted.filter(isUnused), sent: known.sent.filter(isUnused) };
+  const [latestToExpire] = issuers
+    .map((issuer) => firstToExpire(issuer, unusedCertificates))
+    .sort((a, b) => expiryOf(b) - expiryOf(a));
+  return latestToExpire !== undefined && expiryOf(latestToExpire) <= expiryOf(certificate)
+    ? latestToExpire
+    : certificate;
 }
 
 function certificatesIn(pem: Pem | undefined): readonly X509Certificate[] {

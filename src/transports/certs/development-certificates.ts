@@ -78,23 +78,23 @@ export async function createDevelopmentAuthority(
 ): Promise<DevelopmentAuthority> {
   checkOptions(options as DevelopmentCertificateOptions);
   const x509 = await loadX509Library();
-  const keys = await generateKeys();
+  const keyPair = await generateKeys();
   // The name gets a random suffix. If two authorities had the same name, mixing them up would make
   // TLS report a bad signature instead of an unknown authority.
   const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    ...validity(options as DevelopmentCertificateOptions),
+    ...validityPeriod(options as DevelopmentCertificateOptions),
     serialNumber: randomSerial(),
     name,
-    keys,
-    signingAlgorithm: ALGORITHM,
+    keys: keyPair,
+    signingAlgorithm: KEY_ALGORITHM,
     extensions: [
       new x509.BasicConstraintsExtension(true, 0, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign | x509.KeyUsageFlags.cRLSign, true),
-      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
+      await x509.SubjectKeyIdentifierExtension.create(keyPair.publicKey),
     ],
   });
-  return authorityOf({ cert: certificate.toString('pem').concat('\n'), key: keyPem(keys) });
+  return authorityOf({ cert: certificate.toString('pem').concat('\n'), key: keyPem(keyPair) });
 }
 
 /**
@@ -103,7 +103,7 @@ export async function createDevelopmentAuthority(
  */
 export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthority {
   const { publicKey } = checkKeyPair({ cert, key, certName: 'the certificate of the authority', keyName: 'its key' });
-  const issue = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
+  const issueCertificate = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
     checkOptions(options);
     const x509 = await loadX509Library();
     const leafKey = await generateKeys();
@@ -111,8 +111,8 @@ export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthorit
       publicKey: await importKey('spki', publicKey.export({ type: 'spki', format: 'der' }), 'verify'),
       privateKey: await importKey('pkcs8', createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }), 'sign'),
     };
-    const leaf = await x509.X509CertificateGenerator.create({
-      ...validity(options),
+    const leafCertificate = await x509.X509CertificateGenerator.create({
+      ...validityPeriod(options),
       serialNumber: randomSerial(),
       // Pass the name as `utf8String`. In a plain string, the library would interpret quotes,
       // backslashes and a leading #.
@@ -120,16 +120,16 @@ export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthorit
       issuer: new x509.X509Certificate(cert).subject,
       publicKey: leafKey.publicKey,
       signingKey: issuer.privateKey,
-      signingAlgorithm: ALGORITHM,
+      signingAlgorithm: KEY_ALGORITHM,
       extensions: await leafExtensions(x509, { ...options, leafKey: leafKey.publicKey, issuer: issuer.publicKey }),
     });
-    return { cert: leaf.toString('pem').concat('\n'), key: keyPem(leafKey) };
+    return { cert: leafCertificate.toString('pem').concat('\n'), key: keyPem(leafKey) };
   };
-  return { cert, key, issue };
+  return { cert, key, issue: issueCertificate };
 }
 
 function importKey(format: 'spki' | 'pkcs8', der: Buffer, usage: 'sign' | 'verify'): Promise<webcrypto.CryptoKey> {
-  return crypto.subtle.importKey(format, der, ALGORITHM, true, [usage]);
+  return crypto.subtle.importKey(format, der, KEY_ALGORITHM, true, [usage]);
 }
 
 function commonNameOf({ commonName, nodeId }: DevelopmentCertificateOptions): string {
@@ -144,7 +144,7 @@ function checkOptions(options: DevelopmentCertificateOptions): void {
   if (options.isClient && options.nodeId !== undefined)
     throw invalidArgument('nodeId', 'none, because a node is not only a client', options.nodeId);
   options.hosts?.forEach((host, index) => {
-    if (isIP(host) === 0 && !DNS_NAME.test(host))
+    if (isIP(host) === 0 && !DNS_NAME_PATTERN.test(host))
       throw invalidArgument(`hosts[${index}]`, 'a DNS name or an IP address', host);
   });
 }
@@ -176,10 +176,10 @@ function toGeneralName(host: string): JsonGeneralName {
   return { type: isIP(host) === 0 ? 'dns' : 'ip', value: host };
 }
 
-function validity(options: DevelopmentCertificateOptions): { notBefore: Date; notAfter: Date } {
+function validityPeriod(options: DevelopmentCertificateOptions): { notBefore: Date; notAfter: Date } {
   const nowMs = options.nowMs ?? Date.now();
-  const days = options.days ?? DEFAULT_DAYS;
-  return { notBefore: new Date(nowMs - CLOCK_TOLERANCE_MS), notAfter: new Date(nowMs + days * DAY_MS) };
+  const validityDays = options.days ?? DEFAULT_VALIDITY_DAYS;
+  return { notBefore: new Date(nowMs - CLOCK_TOLERANCE_MS), notAfter: new Date(nowMs + validityDays * DAY_MS) };
 }
 
 /**
@@ -193,18 +193,18 @@ function randomSerial(): string {
 }
 
 async function generateKeys(): Promise<webcrypto.CryptoKeyPair> {
-  return crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  return crypto.subtle.generateKey(KEY_ALGORITHM, true, ['sign', 'verify']);
 }
 
 function keyPem(keys: webcrypto.CryptoKeyPair): string {
   return KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString();
 }
 
-const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
+const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const DEFAULT_HOSTS: readonly string[] = ['localhost', '127.0.0.1', '::1'];
 const DEFAULT_COMMON_NAME = 'localhost';
-const DEFAULT_DAYS = 365;
-const DNS_NAME = /^(?:\*\.)?(?:[\w-]{1,63}\.)*[\w-]{1,63}$/;
+const DEFAULT_VALIDITY_DAYS = 365;
+const DNS_NAME_PATTERN = /^(?:\*\.)?(?:[\w-]{1,63}\.)*[\w-]{1,63}$/;
 const DAY_MS = 86_400_000;
 
 /** A new certificate is backdated by this much, so that machines with a slow clock accept it. */

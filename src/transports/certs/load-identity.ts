@@ -46,30 +46,33 @@ export async function loadIdentity(
   if (typeof paths === 'string') return loadFolder(paths, nowMs);
   expectNames('', paths, { certPath: true, keyPath: true, caPath: true });
   const { certPath, keyPath, caPath } = paths;
-  if (certPath === undefined || keyPath === undefined) throw invalidArgument(...WRONG_PATHS, paths);
+  if (certPath === undefined || keyPath === undefined) throw invalidArgument(...WRONG_PATHS_TEXTS, paths);
   const cert = await readPemFile(certPath, 'certPath');
   const key = await readPemFile(keyPath, 'keyPath');
   const ca = caPath === undefined ? undefined : await readPemFile(caPath, 'caPath');
   const leaf = checkKeyPair({ cert, key, certName: certPath, keyName: keyPath });
   checkValidity(certPath, leaf, nowMs);
-  const pair = { cert: pemText(cert), key: pemText(key) };
-  if (ca === undefined || caPath === undefined) return pair;
-  const all = parseCertificates(ca, caPath);
+  const keyPair = { cert: pemText(cert), key: pemText(key) };
+  if (ca === undefined || caPath === undefined) return keyPair;
+  const authorities = parseCertificates(ca, caPath);
   // After an authority has been replaced, the file often contains the old and the new one. Remove
   // expired authorities, because the QUIC engine would continue to trust them.
-  const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
-  if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
-    for (const authority of all) checkValidity(caPath, authority, nowMs);
-  return { ...pair, ca: unexpired.length === all.length ? pemText(ca) : unexpired.map(String).join('') };
+  const unexpiredAuthorities = authorities.filter(({ validTo }) => nowMs <= Date.parse(validTo));
+  if (!unexpiredAuthorities.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
+    for (const authority of authorities) checkValidity(caPath, authority, nowMs);
+  return {
+    ...keyPair,
+    ca: unexpiredAuthorities.length === authorities.length ? pemText(ca) : unexpiredAuthorities.map(String).join(''),
+  };
 }
 
 async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
   expectFolder(folder);
   if (folder === '' || (existsSync(folder) && !statSync(folder).isDirectory()))
-    throw invalidArgument(...WRONG_PATHS, folder);
+    throw invalidArgument(...WRONG_PATHS_TEXTS, folder);
   const nodeId = await findNodeId(folder, 'choose one with { certPath, keyPath, caPath }');
-  const hasNode = existsSync(nodePaths(folder, nodeId).keyPath);
-  return loadNodeIdentity(folder, hasNode ? nodeId : ((await findClient(folder)) ?? nodeId), nowMs);
+  const hasNodeKey = existsSync(nodePaths(folder, nodeId).keyPath);
+  return loadNodeIdentity(folder, hasNodeKey ? nodeId : ((await findClient(folder)) ?? nodeId), nowMs);
 }
 
 /**
@@ -87,8 +90,8 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
   expectFolder(folder);
   const { caPath, ...paths } = nodePaths(folder, nodeId);
   if (!existsSync(caPath)) {
-    const pair = await loadIdentity(paths, nowMs);
-    if (findSelfSigned(pair.cert)) return { ...pair, ca: pair.cert };
+    const keyPair = await loadIdentity(paths, nowMs);
+    if (findSelfSigned(keyPair.cert)) return { ...keyPair, ca: keyPair.cert };
   }
   return loadIdentity({ ...paths, caPath }, nowMs);
 }
@@ -115,12 +118,12 @@ export async function findNodeId(
     const nodeId = nodeIdOf(await readPemFile(path, 'identity'), path);
     if (nodeId !== undefined && file === `${certificateFileName(nodeId)}_cert.pem`) nodeIds.push(nodeId);
   }
-  const withKeys = nodeIds.filter((nodeId) => files.includes(`${certificateFileName(nodeId)}_key.pem`));
-  const found = withKeys.length > 0 ? withKeys : nodeIds;
-  if (found.length <= 1) return found[0];
+  const nodeIdsWithKeys = nodeIds.filter((nodeId) => files.includes(`${certificateFileName(nodeId)}_key.pem`));
+  const candidateIds = nodeIdsWithKeys.length > 0 ? nodeIdsWithKeys : nodeIds;
+  if (candidateIds.length <= 1) return candidateIds[0];
   throw new RpcError(
     'INVALID_ARGUMENT',
-    `${folder} has the certificates of several nodes (${found.join(', ')}): ${advice}`,
+    `${folder} has the certificates of several nodes (${candidateIds.join(', ')}): ${advice}`,
   );
 }
 
@@ -176,11 +179,11 @@ function expectFolder(folder: string): void {
 
 function nodePaths(folder: string, nodeId: string | undefined): Required<IdentityPaths> {
   const ownPrefix = certificateFileName(nodeId ?? SHARED_FILE_PREFIX);
-  const hasOwn =
+  const hasOwnCertificate =
     nodeId !== undefined && ownPrefix !== AUTHORITY_FILE_PREFIX && existsSync(join(folder, `${ownPrefix}_cert.pem`));
-  if (!hasOwn && existsSync(join(folder, 'tls.crt')))
+  if (!hasOwnCertificate && existsSync(join(folder, 'tls.crt')))
     return { certPath: join(folder, 'tls.crt'), keyPath: join(folder, 'tls.key'), caPath: join(folder, 'ca.crt') };
-  const name = hasOwn ? ownPrefix : SHARED_FILE_PREFIX;
+  const name = hasOwnCertificate ? ownPrefix : SHARED_FILE_PREFIX;
   return {
     certPath: join(folder, `${name}_cert.pem`),
     keyPath: join(folder, `${name}_key.pem`),
@@ -196,7 +199,10 @@ export function certificateFileName(name: string): string {
   return name.replace(/[^\w.-]/g, '_');
 }
 
-const WRONG_PATHS = ['the argument of loadIdentity', 'the path of a folder, or { certPath, keyPath, caPath }'] as const;
+const WRONG_PATHS_TEXTS = [
+  'the argument of loadIdentity',
+  'the path of a folder, or { certPath, keyPath, caPath }',
+] as const;
 const AUTHORITY_FILE_PREFIX = 'ca';
 const SHARED_FILE_PREFIX = 'test';
 

@@ -19,16 +19,16 @@ export function toOpenSslTrust(ca: Pem, cert: Pem | undefined): string {
  * authorities whose issuer is not in `ca`, because a server would not accept them otherwise.
  */
 export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
-  const all = parseCertificates(ca, 'ca');
-  const anchors = all.filter(
+  const authorities = parseCertificates(ca, 'ca');
+  const trustAnchors = authorities.filter(
     (certificate) =>
       certificate.ca &&
-      !all.some((issuer) => certificate.checkIssued(issuer)) &&
+      !authorities.some((issuer) => certificate.checkIssued(issuer)) &&
       // Marking a certificate as trusted overrides its purposes, so mark only those that allow
       // client authentication.
-      (certificate.keyUsage?.includes(CLIENT_AUTH) ?? true),
+      (certificate.keyUsage?.includes(CLIENT_AUTH_OID) ?? true),
   );
-  return anchors.reduce(markTrusted, toOpenSslTrust(ca, cert));
+  return trustAnchors.reduce(markTrusted, toOpenSslTrust(ca, cert));
 }
 
 /**
@@ -40,8 +40,11 @@ export function hasIssuedCertificate(ca: Pem): boolean {
 }
 
 function markTrusted(pem: string, certificate: X509Certificate): string {
-  const trusted = pemBlock('TRUSTED CERTIFICATE', Buffer.concat([certificate.raw, TRUST_SETTINGS]).toString('base64'));
-  return pem.replace(pemText(String(certificate)), trusted);
+  const trustedBlock = pemBlock(
+    'TRUSTED CERTIFICATE',
+    Buffer.concat([certificate.raw, TRUST_SETTINGS]).toString('base64'),
+  );
+  return pem.replace(pemText(String(certificate)), trustedBlock);
 }
 
 /**
@@ -49,4 +52,4 @@ function markTrusted(pem: string, certificate: X509Certificate): string {
  */
 const TRUST_SETTINGS = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex');
 /** The extended key usage of client certificates: RFC 5280, 4.2.1.12. */
-const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';
+const CLIENT_AUTH_OID = '1.3.6.1.5.5.7.3.2';

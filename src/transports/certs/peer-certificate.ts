@@ -19,8 +19,8 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
  * Node.js 20 and 22 never frees the chain that came with the certificate.
  */
 export function certificateOf(socket: TLSSocket): X509Certificate | undefined {
-  const raw: Buffer | undefined = socket.getPeerCertificate()?.raw;
-  return raw === undefined ? undefined : new X509Certificate(raw);
+  const certificateDer: Buffer | undefined = socket.getPeerCertificate()?.raw;
+  return certificateDer === undefined ? undefined : new X509Certificate(certificateDer);
 }
 
 /**
@@ -37,10 +37,12 @@ export function expiryOf(certificate: X509Certificate): number {
  * special characters with `\`, and writes control characters in hex.
  */
 function commonNameOf(subject: string | undefined): string {
-  const line = subject?.split(/\n| \+ /).find((attribute) => attribute.startsWith('CN='));
-  const unescaped = (_: string, hex: string | undefined, other: string): string =>
+  const commonNameAttribute = subject?.split(/\n| \+ /).find((attribute) => attribute.startsWith('CN='));
+  const unescapeMatch = (_: string, hex: string | undefined, other: string): string =>
     hex ? String.fromCharCode(Number.parseInt(hex, 16)) : other;
-  return line === undefined ? '' : line.slice('CN='.length).replace(/\\(?:([0-9A-F]{2})|(.))/g, unescaped);
+  return commonNameAttribute === undefined
+    ? ''
+    : commonNameAttribute.slice('CN='.length).replace(/\\(?:([0-9A-F]{2})|(.))/g, unescapeMatch);
 }
 
 /**
@@ -48,11 +50,11 @@ function commonNameOf(subject: string | undefined): string {
  * or other special characters as a JSON string, and returns null if it cannot read the names.
  */
 function splitSubjectNames(text: string | null | undefined): readonly string[] {
-  const names = text?.match(SUBJECT_NAME) ?? [];
+  const names = text?.match(SUBJECT_NAME_PATTERN) ?? [];
   return names.map((name) => {
-    const quote = name.indexOf(':"');
-    return quote === -1 ? name : name.slice(0, quote + 1) + String(JSON.parse(name.slice(quote + 1)));
+    const quoteIndex = name.indexOf(':"');
+    return quoteIndex === -1 ? name : name.slice(0, quoteIndex + 1) + String(JSON.parse(name.slice(quoteIndex + 1)));
   });
 }
 
-const SUBJECT_NAME = /[^,\s][^,"]*(?:"(?:[^"\\]|\\.)*")?/g;
+const SUBJECT_NAME_PATTERN = /[^,\s][^,"]*(?:"(?:[^"\\]|\\.)*")?/g;

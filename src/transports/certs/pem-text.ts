@@ -6,10 +6,10 @@ import type { Pem } from '../../base/interfaces/transport.ts';
  * mark, UTF-16, indentation, and line breaks that became spaces or a literal `\n`.
  */
 export function pemText(pem: Pem): string {
-  const text = rawText(pem)
+  const normalizedPem = rawText(pem)
     .replaceAll('\0', '')
     .replace(/\\+[rn]/g, '\n');
-  return Array.from(text.matchAll(BLOCK), ([block, label = '', body = '']) =>
+  return Array.from(normalizedPem.matchAll(PEM_BLOCK_PATTERN), ([block, label = '', body = '']) =>
     // Leave a block with header lines unchanged. Encrypted keys in the traditional format have
     // them.
     body.includes(':') ? `${block}\n` : pemBlock(label, body.replace(/[^\w+/=]|_/g, '')),
@@ -27,27 +27,29 @@ export function pemBlock(label: string, base64: string): string {
  * the text came from.
  */
 export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private key', name: string): string | undefined {
-  const text = rawText(pem);
+  const fileContents = rawText(pem);
   const file = fileOf(name);
   const isKey = wanted === 'private key';
-  if (text.startsWith('0') && text.slice(0, 9).includes(PKCS12_VERSION)) {
-    const part = isKey ? '-nocerts -nodes -out key.pem' : '-nokeys -out cert.pem';
-    return `it is a PKCS#12 file (.p12, .pfx); convert it with: openssl pkcs12 -in ${file} ${part}`;
+  if (fileContents.startsWith('0') && fileContents.slice(0, 9).includes(PKCS12_VERSION)) {
+    const opensslOptions = isKey ? '-nocerts -nodes -out key.pem' : '-nokeys -out cert.pem';
+    return `it is a PKCS#12 file (.p12, .pfx); convert it with: openssl pkcs12 -in ${file} ${opensslOptions}`;
   }
-  if (text.startsWith('0') && !/^[ -~\s]*$/.test(text)) {
-    const command = isKey ? `pkey -inform der -in ${file} -out key.pem` : `x509 -inform der -in ${file} -out cert.pem`;
-    return `it is binary DER; convert it with: openssl ${command}`;
+  if (fileContents.startsWith('0') && !/^[ -~\s]*$/.test(fileContents)) {
+    const opensslCommand = isKey
+      ? `pkey -inform der -in ${file} -out key.pem`
+      : `x509 -inform der -in ${file} -out cert.pem`;
+    return `it is binary DER; convert it with: openssl ${opensslCommand}`;
   }
-  if (text.trimStart().startsWith(BEGIN_IN_BASE64))
+  if (fileContents.trimStart().startsWith(BEGIN_IN_BASE64))
     return `it is PEM that was encoded in base64 again; decode it with: base64 -d ${file}`;
-  const label = /-----BEGIN ([^-]+)-----/.exec(pemText(pem))?.[1];
-  if (label === 'PKCS7')
+  const blockLabel = /-----BEGIN ([^-]+)-----/.exec(pemText(pem))?.[1];
+  if (blockLabel === 'PKCS7')
     return `it is a PKCS#7 bundle; convert it with: openssl pkcs7 -print_certs -in ${file} -out cert.pem`;
-  if (label !== undefined)
-    return `it has a block "${label}"; check that it is the right file, and that cert and key are not swapped`;
-  if (text.includes('-----BEGIN '))
+  if (blockLabel !== undefined)
+    return `it has a block "${blockLabel}"; check that it is the right file, and that cert and key are not swapped`;
+  if (fileContents.includes('-----BEGIN '))
     return 'its block has no matching END line; copy all of it, and put it in quotes in a .env file';
-  return /^.{1,255}\.(?:pem|crt|cer|key)$/i.test(text)
+  return /^.{1,255}\.(?:pem|crt|cer|key)$/i.test(fileContents)
     ? 'it is a path; pass the content of the file, or use loadIdentity'
     : undefined;
 }
@@ -69,7 +71,7 @@ export function rawText(pem: Pem | readonly Pem[]): string {
   return ArrayBuffer.isView(pem) ? Buffer.from(pem.buffer, pem.byteOffset, pem.byteLength).toString('latin1') : '';
 }
 
-const BLOCK = /-----BEGIN ([A-Z\d ]+)-----((?:(?!-----).)*)-----END \1-----/gs;
+const PEM_BLOCK_PATTERN = /-----BEGIN ([A-Z\d ]+)-----((?:(?!-----).)*)-----END \1-----/gs;
 /** The DER bytes near the start of a PKCS#12 file: version 3, then a SEQUENCE (RFC 7292, 4). */
 const PKCS12_VERSION = '\x02\x01\x030';
 const BEGIN_IN_BASE64 = 'LS0tLS1CRUdJTi';

@@ -11,9 +11,11 @@ import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
  */
 export function parseCertificates(pem: Pem, name: string): readonly [X509Certificate, ...X509Certificate[]] {
   const blocks = pemText(pem).match(CERTIFICATE_BLOCK) ?? [];
-  const [first, ...rest] = blocks.map((block, index) => parseCertificate(block, `certificate ${index + 1} of ${name}`));
-  if (first === undefined) throw notPem(pem, 'certificate', name);
-  return [first, ...rest];
+  const [firstCertificate, ...rest] = blocks.map((block, index) =>
+    parseCertificate(block, `certificate ${index + 1} of ${name}`),
+  );
+  if (firstCertificate === undefined) throw notPemError(pem, 'certificate', name);
+  return [firstCertificate, ...rest];
 }
 
 /**
@@ -23,16 +25,16 @@ export function parseCertificates(pem: Pem, name: string): readonly [X509Certifi
  * cannot be read.
  */
 export function parsePrivateKey(pem: Pem, name: string): KeyObject {
-  const text = pemText(pem);
-  if (!PRIVATE_KEY_BLOCK.test(text)) throw notPem(pem, 'private key', name);
-  if (ENCRYPTED.test(text)) {
+  const keyText = pemText(pem);
+  if (!PRIVATE_KEY_BLOCK.test(keyText)) throw notPemError(pem, 'private key', name);
+  if (ENCRYPTED_KEY_PATTERN.test(keyText)) {
     throw new RpcError(
       'INVALID_ARGUMENT',
       `${name} is protected by a passphrase; decrypt it with: openssl pkey -in ${fileOf(name)} -out plain_key.pem`,
     );
   }
   try {
-    return createPrivateKey(text);
+    return createPrivateKey(keyText);
   } catch (cause) {
     throw new RpcError('INVALID_ARGUMENT', `${name} is not a valid private key: ${messageOf(cause)}`, { cause });
   }
@@ -68,7 +70,7 @@ export function subjectOf(certificate: X509Certificate): string {
   return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
 }
 
-function notPem(pem: Pem, wanted: 'certificate' | 'private key', name: string): RpcError {
+function notPemError(pem: Pem, wanted: 'certificate' | 'private key', name: string): RpcError {
   const reason = describeOtherFormat(pem, wanted, name) ?? `expected a block "-----BEGIN ${wanted.toUpperCase()}-----"`;
   return new RpcError('INVALID_ARGUMENT', `${name} contains no PEM ${wanted}: ${reason}`);
 }
@@ -87,4 +89,4 @@ function messageOf(thrown: unknown): string {
 
 const CERTIFICATE_BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 const PRIVATE_KEY_BLOCK = /-----BEGIN [A-Z ]*PRIVATE KEY-----/;
-const ENCRYPTED = /-----BEGIN ENCRYPTED PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED/;
+const ENCRYPTED_KEY_PATTERN = /-----BEGIN ENCRYPTED PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED/;

@@ -32,11 +32,11 @@ export class MemoryConnection implements Connection, MemorySocket {
   readonly peer: Peer;
   readonly #environment: MemoryEnvironment;
   readonly #options: MemoryConnectionOptions;
-  readonly #out: MemoryPipe;
-  #other: MemoryConnection | undefined;
+  readonly #outgoingPipe: MemoryPipe;
+  #otherEnd: MemoryConnection | undefined;
   #handler: ConnectionHandler | undefined;
-  #waiting: (() => void)[] = [];
-  #openedLanes = 0;
+  #waitingDeliveries: (() => void)[] = [];
+  #openedLaneCount = 0;
   #lastArrivalMs: number;
   #idleTimer: ScheduledTask | undefined;
   #closeInfo: CloseInfo | undefined;
@@ -48,10 +48,10 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#options = options;
     this.address = options.address;
     this.peer = options.peer;
-    this.#out = new MemoryPipe(environment, options.address, options.peer.address);
+    this.#outgoingPipe = new MemoryPipe(environment, options.address, options.peer.address);
     this.#lastArrivalMs = environment.clock.now();
-    this.#other = options.other;
-    if (options.other) options.other.#other = this;
+    this.#otherEnd = options.other;
+    if (options.other) options.other.#otherEnd = this;
     environment.ends.add(this);
     this.#watchIdle(options.idleTimeoutMs);
   }
@@ -62,7 +62,7 @@ export class MemoryConnection implements Connection, MemorySocket {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#waiting.length > 0)
+    if (this.#waitingDeliveries.length > 0)
       this.#environment.clock.afterInput(() => this.#environment.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
@@ -73,28 +73,28 @@ export class MemoryConnection implements Connection, MemorySocket {
         `The connection to ${this.peer.address} is closed: ${this.#closeInfo?.reason ?? 'its endpoint crashed'}`,
       );
     }
-    if (this.#openedLanes >= MAX_LANES)
+    if (this.#openedLaneCount >= MAX_LANES)
       throw new RpcError('RESOURCE_EXHAUSTED', 'The peer allows no more lanes on this connection');
-    this.#openedLanes += 1;
+    this.#openedLaneCount += 1;
     return new MemoryLane(this);
   }
 
   close(code: number, reason: string): void {
     if (this.isClosed) return;
     const shortReason = cutCloseReason(reason);
-    this.#out.send(() => {
-      const other = this.#other;
-      if (other !== undefined) other.#finish({ code, reason: shortReason, by: 'remote' });
+    this.#outgoingPipe.send(() => {
+      const otherEnd = this.#otherEnd;
+      if (otherEnd !== undefined) otherEnd.#finish({ code, reason: shortReason, by: 'remote' });
     });
     this.#finish({ code, reason: shortReason, by: 'local' });
   }
 
   /** Carries bytes of a lane to the other end, then reports them as delivered. */
   send(lane: MemoryLane, bytes: Uint8Array): void {
-    this.#out.send(() => {
-      const other = this.#other;
-      if (other === undefined || other.#hasVanished) return;
-      other.#arrive(() => other.#laneFor(lane).receive(bytes));
+    this.#outgoingPipe.send(() => {
+      const otherEnd = this.#otherEnd;
+      if (otherEnd === undefined || otherEnd.#hasVanished) return;
+      otherEnd.#onArrival(() => otherEnd.#laneFor(lane).receive(bytes));
       if (this.isClosed) return;
       // A real network would acknowledge the delivered bytes, which resets the sender's idle
       // timeout.
@@ -108,9 +108,9 @@ export class MemoryConnection implements Connection, MemorySocket {
    * connection reset.
    */
   kill(): void {
-    this.#out.send(() => {
-      const other = this.#other;
-      if (other !== undefined) other.#finish({ code: 0, reason: 'the connection was reset', by: 'network' });
+    this.#outgoingPipe.send(() => {
+      const otherEnd = this.#otherEnd;
+      if (otherEnd !== undefined) otherEnd.#finish({ code: 0, reason: 'the connection was reset', by: 'network' });
     });
     this.#isKilled = true;
     this.vanish();
@@ -120,21 +120,21 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#hasVanished = true;
     this.#release();
     this.#handler = undefined;
-    this.#waiting = [];
-    if (!this.#isKilled) this.#out.stop();
+    this.#waitingDeliveries = [];
+    if (!this.#isKilled) this.#outgoingPipe.stop();
   }
 
   onHealed(): void {
-    this.#out.scheduleDelivery();
-    const other = this.#other;
-    if (other === undefined) return;
-    if (other.#isKilled) other.#out.scheduleDelivery();
+    this.#outgoingPipe.scheduleDelivery();
+    const otherEnd = this.#otherEnd;
+    if (otherEnd === undefined) return;
+    if (otherEnd.#isKilled) otherEnd.#outgoingPipe.scheduleDelivery();
   }
 
-  #arrive(deliver: () => void): void {
+  #onArrival(deliver: () => void): void {
     if (this.isClosed) return;
     this.#lastArrivalMs = this.#environment.clock.now();
-    if (this.#handler === undefined || this.#waiting.length > 0) this.#waiting.push(deliver);
+    if (this.#handler === undefined || this.#waitingDeliveries.length > 0) this.#waitingDeliveries.push(deliver);
     else deliver();
   }
 
@@ -149,12 +149,12 @@ export class MemoryConnection implements Connection, MemorySocket {
   }
 
   #deliverWaiting(): void {
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const deliver of waiting) {
+    const waitingDeliveries = this.#waitingDeliveries;
+    this.#waitingDeliveries = [];
+    for (const deliver of waitingDeliveries) {
       // If a handler has closed the connection, drop the remaining deliveries. The close event is
-      // already queued in the new `#waiting` list.
-      if (this.#closeInfo?.by === 'local' && this.#waiting.length > 0) return;
+      // already queued in the new `#waitingDeliveries` list.
+      if (this.#closeInfo?.by === 'local' && this.#waitingDeliveries.length > 0) return;
       deliver();
     }
   }
@@ -163,8 +163,8 @@ export class MemoryConnection implements Connection, MemorySocket {
     if (this.isClosed) return;
     this.#closeInfo = end;
     this.#release();
-    const report = (): void => this.#handler?.onClose(end);
-    this.#waiting = end.by === 'local' ? [report] : [...this.#waiting, report];
+    const reportClose = (): void => this.#handler?.onClose(end);
+    this.#waitingDeliveries = end.by === 'local' ? [reportClose] : [...this.#waitingDeliveries, reportClose];
     if (this.#handler !== undefined)
       this.#environment.clock.afterInput(() => this.#environment.whenAwake(this.address, () => this.#deliverWaiting()));
   }
@@ -176,14 +176,14 @@ export class MemoryConnection implements Connection, MemorySocket {
   }
 
   #watchIdle(delayMs: number): void {
-    const onDue = (): void => this.#environment.whenAwake(this.address, () => this.isClosed || this.#onIdleTimer());
-    this.#idleTimer = this.#environment.clock.schedule(delayMs, onDue, { unref: true });
+    const onIdleDue = (): void => this.#environment.whenAwake(this.address, () => this.isClosed || this.#onIdleTimer());
+    this.#idleTimer = this.#environment.clock.schedule(delayMs, onIdleDue, { unref: true });
   }
 
   #onIdleTimer(): void {
     const remainingMs = this.#lastArrivalMs + this.#options.idleTimeoutMs - this.#environment.clock.now();
     if (remainingMs > 0) return this.#watchIdle(remainingMs);
-    this.#out.stop();
+    this.#outgoingPipe.stop();
     this.#finish({ code: 0, reason: 'received nothing from the peer within the idle timeout', by: 'network' });
   }
 }
@@ -209,7 +209,7 @@ class MemoryLane implements Lane {
     if (this.#connection.isClosed) return false;
     if (bytes.length === 0) return !this.#isFull;
     this.#bytesInFlight += bytes.length;
-    if (this.#bytesInFlight >= BUFFER_BYTES) this.#isFull = true;
+    if (this.#bytesInFlight >= MAX_BYTES_IN_FLIGHT) this.#isFull = true;
     this.#connection.send(this, bytes);
     return !this.#isFull;
   }
@@ -228,7 +228,7 @@ class MemoryLane implements Lane {
 
 /** The limit on lanes and the size of a lane's send buffer are the same as on QUIC. */
 const MAX_LANES = 256;
-const BUFFER_BYTES = 256 * 1024;
+const MAX_BYTES_IN_FLIGHT = 256 * 1024;
 
 /**
  * One direction of an in-memory connection. It delivers everything in order and without loss, each
@@ -236,53 +236,63 @@ const BUFFER_BYTES = 256 * 1024;
  */
 class MemoryPipe {
   readonly #environment: MemoryEnvironment;
-  readonly #from: string;
-  readonly #to: string;
-  readonly #queue = new Queue<{ readonly dueAt: number; readonly deliver: () => void }>();
+  readonly #fromAddress: string;
+  readonly #toAddress: string;
+  readonly #deliveryQueue = new Queue<{ readonly dueAt: number; readonly deliver: () => void }>();
   #lastDueAt = Number.NEGATIVE_INFINITY;
   #isDeliveryScheduled = false;
   #isStopped = false;
 
   constructor(environment: MemoryEnvironment, from: string, to: string) {
     this.#environment = environment;
-    this.#from = from;
-    this.#to = to;
+    this.#fromAddress = from;
+    this.#toAddress = to;
   }
 
   send(deliver: () => void): void {
     if (this.#isStopped) return;
     // Jitter must not change the order.
     this.#lastDueAt = Math.max(this.#lastDueAt, this.#environment.clock.now() + this.#environment.drawDelayMs());
-    this.#queue.push({ dueAt: this.#lastDueAt, deliver });
+    this.#deliveryQueue.push({ dueAt: this.#lastDueAt, deliver });
     this.scheduleDelivery();
   }
 
   /** Schedules the next delivery, unless there is a partition. */
   scheduleDelivery(): void {
-    const next = this.#queue.peek();
-    if (this.#isDeliveryScheduled || next === undefined || this.#environment.isCut(this.#from, this.#to)) return;
+    const nextDelivery = this.#deliveryQueue.peek();
+    if (
+      this.#isDeliveryScheduled ||
+      nextDelivery === undefined ||
+      this.#environment.isCut(this.#fromAddress, this.#toAddress)
+    )
+      return;
     this.#isDeliveryScheduled = true;
-    this.#environment.later(next.dueAt - this.#environment.clock.now(), () =>
-      this.#environment.whenAwake(this.#to, this.#run),
+    this.#environment.later(nextDelivery.dueAt - this.#environment.clock.now(), () =>
+      this.#environment.whenAwake(this.#toAddress, this.#runDueDeliveries),
     );
   }
 
   /** Drops all queued deliveries, and ignores any that are sent later. */
   stop(): void {
     this.#isStopped = true;
-    this.#queue.clear();
+    this.#deliveryQueue.clear();
   }
 
-  readonly #run = (): void => {
+  readonly #runDueDeliveries = (): void => {
     this.#isDeliveryScheduled = false;
     const now = this.#environment.clock.now();
     // Handle only the deliveries that are queued now. A delivery may send on this pipe again, and
     // the loop might never end if it handled those too.
-    for (let left = this.#queue.length; left > 0; left--) {
-      const next = this.#queue.peek();
-      if (next === undefined || next.dueAt > now || this.#environment.isCut(this.#from, this.#to)) break;
-      this.#queue.shift();
-      next.deliver();
+    for (let deliveriesLeft = this.#deliveryQueue.length; deliveriesLeft > 0; deliveriesLeft--) {
+      const nextDelivery = this.#deliveryQueue.peek();
+      if (
+        nextDelivery === undefined ||
+        nextDelivery.dueAt > now ||
+        this.#environment.isCut(this.#fromAddress, this.#toAddress)
+      )
+        break;
+      this.#deliveryQueue.shift();
+      nextDelivery.deliver();
     }
     this.scheduleDelivery();
   };
@@ -313,10 +323,10 @@ export class MemoryEnvironment {
   readonly ends: Set<MemorySocket> = new Set<MemorySocket>();
   readonly #random: Random;
   #conditions: Required<MemoryConditions> = { latencyMs: 0, jitterMs: 0, datagramLoss: 0, datagramDuplication: 0 };
-  readonly #bound = new Map<string, MemorySocket>();
-  readonly #crashed = new Set<string>();
+  readonly #boundSockets = new Map<string, MemorySocket>();
+  readonly #crashedEndpoints = new Set<string>();
   /** The tasks that wait for each frozen host to thaw. */
-  readonly #frozen = new Map<string, Record<TaskKind, (() => void)[]>>();
+  readonly #frozenHostTasks = new Map<string, Record<TaskKind, (() => void)[]>>();
   #partitions: { readonly left: ReadonlySet<string>; readonly right: ReadonlySet<string> }[] = [];
   #nextPort = FIRST_FREE_PORT;
 
@@ -352,9 +362,9 @@ export class MemoryEnvironment {
 
   /** The address to bind, with a free port in place of 0. @throws RpcError `ALREADY_EXISTS` */
   chooseAddress({ host, port }: HostPort): string {
-    for (let tries = 0; tries < FREE_PORTS; tries++) {
+    for (let tries = 0; tries < FREE_PORT_COUNT; tries++) {
       const address = canonicalAddress({ host, port: port === 0 ? this.nextPort() : port });
-      if (!this.#bound.has(address)) return address;
+      if (!this.#boundSockets.has(address)) return address;
       if (port !== 0)
         throw new RpcError(
           'ALREADY_EXISTS',
@@ -367,17 +377,17 @@ export class MemoryEnvironment {
   /** Returns the next ephemeral port. */
   nextPort(): number {
     const port = this.#nextPort;
-    this.#nextPort = port + 1 === FIRST_FREE_PORT + FREE_PORTS ? FIRST_FREE_PORT : port + 1;
+    this.#nextPort = port + 1 === FIRST_FREE_PORT + FREE_PORT_COUNT ? FIRST_FREE_PORT : port + 1;
     return port;
   }
 
   bind(socket: MemorySocket): void {
-    this.#bound.set(socket.address, socket);
-    this.#crashed.delete(socket.address);
+    this.#boundSockets.set(socket.address, socket);
+    this.#crashedEndpoints.delete(socket.address);
   }
 
   unbind(socket: MemorySocket): void {
-    if (this.#bound.get(socket.address) === socket) this.#bound.delete(socket.address);
+    if (this.#boundSockets.get(socket.address) === socket) this.#boundSockets.delete(socket.address);
   }
 
   /**
@@ -385,12 +395,16 @@ export class MemoryEnvironment {
    * `[::]` matches its port on every host.
    */
   find(address: string): MemorySocket | undefined {
-    const port = address.slice(address.lastIndexOf(':'));
-    return this.#bound.get(address) ?? this.#bound.get(`0.0.0.0${port}`) ?? this.#bound.get(`[::]${port}`);
+    const portSuffix = address.slice(address.lastIndexOf(':'));
+    return (
+      this.#boundSockets.get(address) ??
+      this.#boundSockets.get(`0.0.0.0${portSuffix}`) ??
+      this.#boundSockets.get(`[::]${portSuffix}`)
+    );
   }
 
   hasCrashed(address: string): boolean {
-    return this.#crashed.has(address);
+    return this.#crashedEndpoints.has(address);
   }
 
   isCut(from: string, to: string): boolean {
@@ -405,15 +419,15 @@ export class MemoryEnvironment {
 
   heal(): void {
     this.#partitions = [];
-    for (const end of [...this.ends]) end.onHealed?.();
+    for (const connectionEnd of [...this.ends]) connectionEnd.onHealed?.();
   }
 
   crash(endpoint: string): void {
-    const named = new Set([toIp(endpoint)]);
-    for (const socket of [...this.#bound.values(), ...this.ends]) {
-      if (!isNamed(named, socket.address)) continue;
+    const endpointNames = new Set([toIp(endpoint)]);
+    for (const socket of [...this.#boundSockets.values(), ...this.ends]) {
+      if (!isNamed(endpointNames, socket.address)) continue;
       this.unbind(socket);
-      this.#crashed.add(socket.address);
+      this.#crashedEndpoints.add(socket.address);
       socket.vanish();
     }
     this.thaw(endpoint);
@@ -422,7 +436,7 @@ export class MemoryEnvironment {
   kill(host: string): void {
     // Kill the connections first. A listener that vanishes makes its connections vanish too,
     // without notifying their peers.
-    for (const socket of [...this.ends, ...this.#bound.values()]) {
+    for (const socket of [...this.ends, ...this.#boundSockets.values()]) {
       if (hostOf(socket.address) !== toIp(host)) continue;
       this.unbind(socket);
       if (socket.kill) socket.kill();
@@ -432,25 +446,25 @@ export class MemoryEnvironment {
   }
 
   freeze(host: string): void {
-    if (!this.#frozen.has(toIp(host))) this.#frozen.set(toIp(host), { timer: [], input: [] });
+    if (!this.#frozenHostTasks.has(toIp(host))) this.#frozenHostTasks.set(toIp(host), { timer: [], input: [] });
   }
 
   /** Lets a frozen host run again. As in Node.js, overdue timers run before the queued input. */
   thaw(host: string): void {
-    const held = this.#frozen.get(toIp(host));
-    if (held === undefined) return;
-    this.#frozen.delete(toIp(host));
-    for (const task of [...held.timer, ...held.input]) this.clock.schedule(0, task);
+    const heldTasks = this.#frozenHostTasks.get(toIp(host));
+    if (heldTasks === undefined) return;
+    this.#frozenHostTasks.delete(toIp(host));
+    for (const task of [...heldTasks.timer, ...heldTasks.input]) this.clock.schedule(0, task);
   }
 
   isFrozen(address: string): boolean {
-    return this.#frozen.size > 0 && this.#frozen.has(hostOf(address));
+    return this.#frozenHostTasks.size > 0 && this.#frozenHostTasks.has(hostOf(address));
   }
 
   /** Runs `task` now, or when the host of `address` has thawed. */
   whenAwake(address: string, task: () => void, kind: TaskKind = 'input'): void {
     if (this.isFrozen(address))
-      this.#frozen.get(hostOf(address))?.[kind].push(() => this.whenAwake(address, task, kind));
+      this.#frozenHostTasks.get(hostOf(address))?.[kind].push(() => this.whenAwake(address, task, kind));
     else task();
   }
 }
@@ -476,7 +490,7 @@ function toIp(host: string): string {
 }
 
 const FIRST_FREE_PORT = 49_152;
-const FREE_PORTS = 16_384;
+const FREE_PORT_COUNT = 16_384;
 
 /** How the network behaves. Everything can be changed while it runs. */
 export interface MemoryConditions {

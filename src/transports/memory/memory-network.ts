@@ -89,14 +89,14 @@ export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwor
   const { clock, random, ...conditions } = options;
   const environment = new MemoryEnvironment(clock, random);
   environment.setConditions(conditions);
-  const names = new MemoryNames();
+  const nameResolver = new MemoryNames();
   return {
-    names,
+    names: nameResolver,
     hosts: environment,
     transport: ({ host = DEFAULT_HOST, certificate } = {}) =>
       memoryTransport(environment, host, certificate && completeCertificate(certificate)),
     datagrams: ({ host = DEFAULT_HOST } = {}) => ({
-      names,
+      names: nameResolver,
       bind: async (address, onMessage) => {
         const socket = new MemoryDatagramSocket(environment, environment.chooseAddress(expectAddress(address, 0)), {
           host,
@@ -137,28 +137,35 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
   readonly address: string;
   readonly #environment: MemoryEnvironment;
   readonly #options: DatagramSocketOptions;
-  readonly #from: string;
+  readonly #fromAddress: string;
   #isOpen = true;
 
   constructor(environment: MemoryEnvironment, address: string, options: DatagramSocketOptions) {
     this.#environment = environment;
     this.#options = options;
     this.address = address;
-    this.#from = address.replace(/^(?:0\.0\.0\.0|\[::\])(?=:)/, options.host);
+    this.#fromAddress = address.replace(/^(?:0\.0\.0\.0|\[::\])(?=:)/, options.host);
   }
 
   send(bytes: Uint8Array, address: string): void {
     const target = parseAddress(address);
     if (!this.#isOpen || target === undefined) return;
-    const to = canonicalAddress(target);
-    if (this.#environment.isCut(this.#from, to)) return;
-    for (let copies = this.#environment.drawCopies(); copies > 0; copies--) {
-      const copy = Uint8Array.prototype.slice.call(bytes);
+    const toAddress = canonicalAddress(target);
+    if (this.#environment.isCut(this.#fromAddress, toAddress)) return;
+    for (let copiesLeft = this.#environment.drawCopies(); copiesLeft > 0; copiesLeft--) {
+      const datagramCopy = Uint8Array.prototype.slice.call(bytes);
       this.#environment.later(this.#environment.drawDelayMs(), () => {
-        const receiver = this.#environment.find(to);
-        if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#environment.isCut(this.#from, to))
+        const receiver = this.#environment.find(toAddress);
+        if (
+          !(receiver instanceof MemoryDatagramSocket) ||
+          !receiver.#isOpen ||
+          this.#environment.isCut(this.#fromAddress, toAddress)
+        )
           return;
-        this.#environment.whenAwake(to, () => receiver.#isOpen && receiver.#options.onMessage(copy, this.#from));
+        this.#environment.whenAwake(
+          toAddress,
+          () => receiver.#isOpen && receiver.#options.onMessage(datagramCopy, this.#fromAddress),
+        );
       });
     }
   }

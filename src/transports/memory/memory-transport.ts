@@ -37,8 +37,12 @@ export function memoryTransport(
     },
     connect: async (address, options, signal) => {
       expectText('alpn', options.alpn);
-      const to = canonicalAddress(expectAddress(address, 1));
-      return dial(environment, { from: formatAddress(host, environment.nextPort()), to, options, certificate }, signal);
+      const toAddress = canonicalAddress(expectAddress(address, 1));
+      return dial(
+        environment,
+        { from: formatAddress(host, environment.nextPort()), to: toAddress, options, certificate },
+        signal,
+      );
     },
   };
 }
@@ -60,21 +64,22 @@ async function dial(
   const { connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = options;
   const response = new Deferred<MemoryConnection>();
   let hasGivenUp = false;
-  const arrive = (resendMs = FIRST_RESEND_MS): void => {
+  const tryToReachListener = (resendMs = FIRST_RESEND_MS): void => {
     if (hasGivenUp) return;
-    if (environment.isFrozen(to)) return environment.whenAwake(to, () => arrive(resendMs));
+    if (environment.isFrozen(to)) return environment.whenAwake(to, () => tryToReachListener(resendMs));
     const listener = environment.find(to);
     // A crashed host does not respond at all, so the attempt is lost instead of refused.
     const isLost = environment.isCut(from, to) || (!(listener instanceof MemoryListener) && environment.hasCrashed(to));
-    if (isLost) return void environment.clock.schedule(resendMs, () => arrive(resendMs * 2), { unref: true });
-    const result = listener instanceof MemoryListener ? listener.accept(caller) : nothingListens(to);
+    if (isLost)
+      return void environment.clock.schedule(resendMs, () => tryToReachListener(resendMs * 2), { unref: true });
+    const result = listener instanceof MemoryListener ? listener.accept(caller) : noListenerError(to);
     environment.later(environment.drawDelayMs(), () => {
       if (environment.isCut(from, to)) return;
       if (result instanceof RpcError) response.reject(result);
       else response.resolve(result);
     });
   };
-  if (!signal?.aborted) environment.later(environment.drawDelayMs(), arrive);
+  if (!signal?.aborted) environment.later(environment.drawDelayMs(), tryToReachListener);
   const kill = (): void => {
     hasGivenUp = true;
   };
@@ -103,7 +108,7 @@ async function dial(
  */
 const FIRST_RESEND_MS = 1_000;
 
-function nothingListens(address: string): RpcError {
+function noListenerError(address: string): RpcError {
   return new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true });
 }
 
@@ -153,8 +158,8 @@ class MemoryListener implements Listener, MemorySocket {
     const { options, certificate } = this.#options;
     const { alpn, clientAuth = 'none', maxConnections = DEFAULT_MAX_CONNECTIONS } = options;
     if (clientOptions.alpn !== alpn) {
-      const hint = `it offers ${alpn}); check the port and the version there`;
-      return new RpcError('FAILED_PRECONDITION', `${to} does not speak ${clientOptions.alpn} (${hint}`);
+      const alpnHint = `it offers ${alpn}); check the port and the version there`;
+      return new RpcError('FAILED_PRECONDITION', `${to} does not speak ${clientOptions.alpn} (${alpnHint}`);
     }
     if (clientAuth === 'require' && clientCertificate === undefined)
       return new RpcError(

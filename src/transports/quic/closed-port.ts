@@ -14,13 +14,13 @@ import type { HostPort } from '../../base/util/address.ts';
 export function watchForClosedPort({ host, port }: HostPort, onClosed: () => void): () => void {
   let socket: Socket | undefined;
   const timer = setTimeout(() => {
-    const probe = createSocket(host.includes(':') ? 'udp6' : 'udp4');
-    socket = probe;
+    const probeSocket = createSocket(host.includes(':') ? 'udp6' : 'udp4');
+    socket = probeSocket;
     // Other errors say nothing about the port.
-    probe.on('error', ({ code }: NodeJS.ErrnoException) => code === 'ECONNREFUSED' && onClosed());
+    probeSocket.on('error', ({ code }: NodeJS.ErrnoException) => code === 'ECONNREFUSED' && onClosed());
     // The probe is an empty datagram, which a QUIC server ignores.
-    probe.once('connect', () => probe.send(''));
-    probe.connect(port, host);
+    probeSocket.once('connect', () => probeSocket.send(''));
+    probeSocket.connect(port, host);
   }, PROBE_AFTER_MS);
   return () => {
     clearTimeout(timer);

@@ -34,7 +34,7 @@ export class QuicConnection implements Connection, EngineConnection {
   #peer: Peer;
   readonly #socket: QuicSocket;
   readonly #onEnded: (connection: QuicConnection) => void;
-  readonly #onEarly: ((connection: QuicConnection) => void) | undefined;
+  readonly #onEarlyData: ((connection: QuicConnection) => void) | undefined;
   readonly #lanes = new Set<QuicLane>();
   #handler: ConnectionHandler | undefined;
   #unannouncedLanes: QuicLane[] = [];
@@ -45,7 +45,7 @@ export class QuicConnection implements Connection, EngineConnection {
     this.id = id;
     this.#peer = peer;
     this.#onEnded = onEnded;
-    this.#onEarly = onEarly;
+    this.#onEarlyData = onEarly;
     socket.connections.set(id, this);
   }
 
@@ -62,9 +62,9 @@ export class QuicConnection implements Connection, EngineConnection {
   openLane(): Lane {
     if (this.#closeInfo !== undefined)
       throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#closeInfo.reason}`);
-    const id = this.#socket.newId();
-    if (!this.#socket.engine.openLane(this.id, id)) throw tooManyLanes();
-    return this.#addLane(id);
+    const laneId = this.#socket.newId();
+    if (!this.#socket.engine.openLane(this.id, laneId)) throw tooManyLanes();
+    return this.#addLane(laneId);
   }
 
   flush(): void {
@@ -80,7 +80,7 @@ export class QuicConnection implements Connection, EngineConnection {
   }
 
   onEarly(): void {
-    this.#onEarly?.(this);
+    this.#onEarlyData?.(this);
   }
 
   onConnected(peer: Peer, expiresAt: number): void {
@@ -152,7 +152,7 @@ class QuicLane implements Lane, EngineLane {
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
     const canWriteMore = this.#socket.engine.write(this.id, bytes);
-    if (bytes.length < FLUSH_BYTES) this.#socket.flushSoon();
+    if (bytes.length < FLUSH_THRESHOLD_BYTES) this.#socket.flushSoon();
     else this.#socket.flush();
     lender?.onWritten();
     return canWriteMore;
@@ -211,4 +211,4 @@ class QuicLane implements Lane, EngineLane {
  * A write of at least this size is sent without waiting for the end of the tick, so that the peer
  * can start working on it.
  */
-const FLUSH_BYTES = 12 * 1024;
+const FLUSH_THRESHOLD_BYTES = 12 * 1024;

@@ -13,14 +13,14 @@ export function toCloseInfo({ by, code, reason }: EngineEnd): CloseInfo {
   if (by === 0) return { code, reason, by: 'remote' };
   if (by === 3) return { code: 0, reason, by: 'network' };
   if (by === 1 && isTlsCode(code)) {
-    const alert = ALERTS.get(code - FIRST_TLS_ALERT_CODE);
+    const alert = TLS_ALERTS.get(code - FIRST_TLS_ALERT_CODE);
     const advice =
       'check that your certificate has not expired, is signed by an authority that the peer trusts, and is not itself marked as one (CA:TRUE)';
-    const text =
+    const problemText =
       alert?.clientCertificateProblem ?? `${alert?.name ?? `alert ${code - FIRST_TLS_ALERT_CODE}`}; ${advice}`;
-    return { code: 0, reason: `the peer rejected the TLS handshake: ${text}`, by: 'remote', isTlsRefusal: true };
+    return { code: 0, reason: `the peer rejected the TLS handshake: ${problemText}`, by: 'remote', isTlsRefusal: true };
   }
-  return { code: 0, reason: describe({ by, code, reason }), by: by === 1 ? 'remote' : 'network' };
+  return { code: 0, reason: describeEngineEnd({ by, code, reason }), by: by === 1 ? 'remote' : 'network' };
 }
 
 /** The details of a connection attempt that its error messages mention. */
@@ -47,7 +47,9 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
   // of the client's certificate arrives after the handshake.
   if (end.by === 2 && isTlsCode(code))
     return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
-  return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
+  return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describeEngineEnd(end)}`, {
+    notTaken: true,
+  });
 }
 
 /**
@@ -117,7 +119,7 @@ function reasonOf({ details }: RpcError): unknown {
 const QUIC_UNAVAILABLE = 'quicUnavailable';
 const CERTIFICATE_UNUSABLE = 'certificateUnusable';
 
-function describe({ by, code, reason }: EngineEnd): string {
+function describeEngineEnd({ by, code, reason }: EngineEnd): string {
   if (by === 3) return reason;
   if (by === 1 && code === CONNECTION_REFUSED)
     return 'the server is full; try again later, or raise its maxConnections';
@@ -130,14 +132,14 @@ function isTlsCode(code: number): boolean {
 }
 
 function explainAlert(code: number, target: DialTarget): string {
-  const alert = ALERTS.get(code - FIRST_TLS_ALERT_CODE);
+  const alert = TLS_ALERTS.get(code - FIRST_TLS_ALERT_CODE);
   return (
     alert?.explain(target) ??
     `alert ${code - FIRST_TLS_ALERT_CODE}; check ca, serverName and the dates of the certificate`
   );
 }
 
-interface Alert {
+interface TlsAlert {
   readonly name: string;
   /** Explains the alert when the local client raised it while checking the server's certificate. */
   explain(target: DialTarget): string;
@@ -181,7 +183,7 @@ const SYSTEM_ERRORS: ReadonlyMap<number, string> = new Map([
 ]);
 
 /** The TLS alerts (RFC 8446, 6.2) that problems with certificates or the handshake cause. */
-const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
+const TLS_ALERTS: ReadonlyMap<number, TlsAlert> = new Map<number, TlsAlert>([
   [40, { name: 'handshake failure', explain: () => 'no common TLS settings (handshake failure)' }],
   [
     42,

@@ -31,8 +31,11 @@ export class QuicSessions {
 
   sessionFor(server: string, options: CheckedConnectOptions): QuicSession {
     const key = [server, identityKey(options.identity), options.alpn, options.idleTimeoutMs].join(' ');
-    const known = this.#sessions.get(key);
-    const value = known !== undefined && Date.now() < known.expiresAt ? known : createSession(server, options);
+    const cachedSession = this.#sessions.get(key);
+    const value =
+      cachedSession !== undefined && Date.now() < cachedSession.expiresAt
+        ? cachedSession
+        : createSession(server, options);
     keepRecent(this.#sessions, { key, value, limit: MAX_SESSIONS });
     return value;
   }

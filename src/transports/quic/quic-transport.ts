@@ -50,17 +50,17 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
       return listenQuic(options, hasFallback);
     },
     connect: async (address, options, signal) => {
-      const checked = checkConnectOptions(options, identities);
+      const checkedOptions = checkConnectOptions(options, identities);
       loadEngine(hasFallback);
       return connectToHost({
         address,
         excluded: options.excluded,
-        timeoutMs: checked.connectTimeoutMs,
+        timeoutMs: checkedOptions.connectTimeoutMs,
         signal,
         hint: 'check that the server runs, listens on QUIC (UDP) there, and that no firewall drops UDP',
         connect: (ip, port, attemptSignal) =>
           connectQuic(
-            { ip, port, address, options: checked, sessions, hasFallback, onEarly: options.onEarly },
+            { ip, port, address, options: checkedOptions, sessions, hasFallback, onEarly: options.onEarly },
             attemptSignal,
           ),
       });
@@ -77,32 +77,35 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
  */
 async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
-  let checked = checkListenOptions(options);
+  let checkedOptions = checkListenOptions(options);
   const [ip] = await resolveHost(host);
   const isShared = await isPortShared(options);
   if (isShared && process.platform !== 'linux') throw cannotSharePort(options.address);
   const connections = new Set<QuicConnection>();
-  const socket = bind(
+  const socket = bindSocket(
     {
       host: ip,
       port,
       isShared,
-      secret: createHash('sha256').update(checked.key).digest(),
-      isTrusted: (der) => isTrusted(checked, der),
+      secret: createHash('sha256').update(checkedOptions.key).digest(),
+      isTrusted: (der) => isTrusted(checkedOptions, der),
       onAccepted: (id, peer, expiresAt) => {
         const connection = new QuicConnection(socket, { id, peer, onEnded: () => connections.delete(connection) });
         // A client with an expired certificate can get this far only by resuming a session, because
         // a full handshake checks the dates.
         if (expiresAt < Date.now()) return connection.close(CERTIFICATE_REFUSED, describeRefusal('CERT_HAS_EXPIRED'));
-        if (connections.size >= checked.maxConnections)
-          return connection.close(0, `the server has reached its limit of ${checked.maxConnections} connections`);
+        if (connections.size >= checkedOptions.maxConnections)
+          return connection.close(
+            0,
+            `the server has reached its limit of ${checkedOptions.maxConnections} connections`,
+          );
         connections.add(connection);
         options.onConnection(connection);
       },
     },
     formatAddress(ip, port),
   );
-  const serve = (given: typeof checked): void =>
+  const serveWithOptions = (given: typeof checkedOptions): void =>
     socket.engine.serve({
       ...given,
       pins: given.ca ? pinsOf(given.ca) : [],
@@ -110,7 +113,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       maxBufferedBytes: options.maxBufferedBytes,
     });
   try {
-    serve(checked);
+    serveWithOptions(checkedOptions);
   } catch (cause) {
     socket.close('');
     throw identityError(cause);
@@ -119,16 +122,16 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     address: formatAddress(ip, socket.engine.port),
     isShared,
     updateIdentity: async (identity: ListenerIdentity) => {
-      const renewed = withIdentity(checked, identity);
+      const renewedOptions = withIdentity(checkedOptions, identity);
       try {
-        serve(renewed);
+        serveWithOptions(renewedOptions);
       } catch (cause) {
         // Refuse new QUIC connections, so that clients fall back to TLS, which has the new
         // certificate.
-        if (hasFallback) serve({ ...checked, maxConnections: 0 });
+        if (hasFallback) serveWithOptions({ ...checkedOptions, maxConnections: 0 });
         throw identityError(cause);
       }
-      checked = renewed;
+      checkedOptions = renewedOptions;
     },
     handOver: () => {
       socket.engine.handOver();
@@ -141,7 +144,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
   };
 }
 
-function bind(options: ConstructorParameters<typeof QuicSocket>[0], address: string): QuicSocket {
+function bindSocket(options: ConstructorParameters<typeof QuicSocket>[0], address: string): QuicSocket {
   try {
     return new QuicSocket(options);
   } catch (cause) {
@@ -150,7 +153,7 @@ function bind(options: ConstructorParameters<typeof QuicSocket>[0], address: str
 }
 
 /** An attempt to connect to one IP address of a server. */
-interface Attempt {
+interface ConnectAttempt {
   readonly ip: string;
   readonly port: number;
   /** The server's address as the user wrote it, before the name was resolved. */
@@ -161,37 +164,43 @@ interface Attempt {
   readonly onEarly: ConnectOptions['onEarly'];
 }
 
-async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Connection> {
+async function connectQuic(attempt: ConnectAttempt, signal: AbortSignal): Promise<Connection> {
   const { ip, port, address, options, sessions, hasFallback, onEarly } = attempt;
   const { serverName, alpn, trust } = options;
   const client = clientSocket(ip);
   const { socket } = client;
-  const resolved = formatAddress(ip, port);
-  const id = socket.newId();
+  const resolvedAddress = formatAddress(ip, port);
+  const connectionId = socket.newId();
   const connection = new QuicConnection(socket, {
-    id,
-    peer: { address: resolved },
+    id: connectionId,
+    peer: { address: resolvedAddress },
     onEnded: () => client.release(),
     onEarly,
   });
-  const outcome = new Deferred<EngineEnd | number>();
-  connection.onHandshake = outcome.resolve;
-  const onAbort = (): void => outcome.reject(new RpcError('CANCELLED', 'The attempt was aborted', { notTaken: true }));
+  const handshakeOutcome = new Deferred<EngineEnd | number>();
+  connection.onHandshake = handshakeOutcome.resolve;
+  const onAbort = (): void =>
+    handshakeOutcome.reject(new RpcError('CANCELLED', 'The attempt was aborted', { notTaken: true }));
   signal.addEventListener('abort', onAbort);
   const stopWatching = hasFallback
-    ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT))
+    ? watchForClosedPort({ host: ip, port }, () => handshakeOutcome.resolve(CLOSED_PORT))
     : undefined;
   try {
-    const session = sessions.sessionFor(resolved, options);
-    socket.engine.connect(id, session.identity, LOOPBACKS[ip] ?? ip, port, serverName);
+    const session = sessions.sessionFor(resolvedAddress, options);
+    socket.engine.connect(connectionId, session.identity, LOOPBACK_BY_WILDCARD[ip] ?? ip, port, serverName);
     socket.flush();
-    const end = await outcome.promise;
-    if (typeof end === 'number') {
-      session.expiresAt = Math.min(session.expiresAt, end);
+    const handshakeResult = await handshakeOutcome.promise;
+    if (typeof handshakeResult === 'number') {
+      session.expiresAt = Math.min(session.expiresAt, handshakeResult);
       return connection;
     }
-    const target = { address: resolved === address ? address : `${address} (${resolved})`, serverName, trust, alpn };
-    throw handshakeError(end, target);
+    const dialTarget = {
+      address: resolvedAddress === address ? address : `${address} (${resolvedAddress})`,
+      serverName,
+      trust,
+      alpn,
+    };
+    throw handshakeError(handshakeResult, dialTarget);
   } catch (error) {
     connection.close(0, 'connecting was given up');
     throw error;
@@ -206,7 +215,7 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
  * Maps wildcard addresses to loopback. `listen` can return a wildcard address, and TCP treats a
  * connection to one as a connection to the local machine, so QUIC does the same.
  */
-const LOOPBACKS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
+const LOOPBACK_BY_WILDCARD: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
 
 const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
@@ -216,10 +225,10 @@ const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the
  */
 class ClientSocket {
   readonly socket: QuicSocket;
-  readonly #family: string;
+  readonly #wildcardAddress: string;
 
   constructor(family: string) {
-    this.#family = family;
+    this.#wildcardAddress = family;
     this.socket = new QuicSocket({ host: family, port: 0, isShared: false });
   }
 
@@ -229,8 +238,8 @@ class ClientSocket {
    */
   release(): void {
     setImmediate(() => {
-      if (this.socket.connections.size > 0 || clientSockets.get(this.#family) !== this) return;
-      clientSockets.delete(this.#family);
+      if (this.socket.connections.size > 0 || clientSockets.get(this.#wildcardAddress) !== this) return;
+      clientSockets.delete(this.#wildcardAddress);
       this.socket.close('');
     });
   }
@@ -239,11 +248,11 @@ class ClientSocket {
 const clientSockets = new Map<string, ClientSocket>();
 
 function clientSocket(ip: string): ClientSocket {
-  const family = ip.includes(':') ? '::' : '0.0.0.0';
-  let client = clientSockets.get(family);
+  const wildcardAddress = ip.includes(':') ? '::' : '0.0.0.0';
+  let client = clientSockets.get(wildcardAddress);
   if (client === undefined) {
-    client = new ClientSocket(family);
-    clientSockets.set(family, client);
+    client = new ClientSocket(wildcardAddress);
+    clientSockets.set(wildcardAddress, client);
   }
   return client;
 }

@@ -30,9 +30,10 @@ export class TicketStore {
   }
 
   find(cacheKey: string): KeptTicket | undefined {
-    const kept = this.#tickets.get(cacheKey);
-    if (kept === undefined) return undefined;
-    if (performance.now() - kept.server.checkedAt < MAX_AGE_MS && Date.now() < kept.server.validToMs) return kept;
+    const storedTicket = this.#tickets.get(cacheKey);
+    if (storedTicket === undefined) return undefined;
+    if (performance.now() - storedTicket.server.checkedAt < MAX_AGE_MS && Date.now() < storedTicket.server.validToMs)
+      return storedTicket;
     this.#tickets.delete(cacheKey);
     return undefined;
   }

@@ -11,17 +11,17 @@ import { cutCloseReason, MAX_REASON_BYTES } from '../checked-options.ts';
  * never mistaken for a close record.
  */
 export class CloseRecordCodec {
-  readonly #marker: Buffer;
+  readonly #closeMarker: Buffer;
 
   constructor(socket: Pick<TLSSocket, 'exportKeyingMaterial'>) {
-    this.#marker = socket.exportKeyingMaterial(MARKER_BYTES, 'EXPERIMENTAL rpcnet close', Buffer.alloc(0));
+    this.#closeMarker = socket.exportKeyingMaterial(MARKER_BYTES, 'EXPERIMENTAL rpcnet close', Buffer.alloc(0));
   }
 
   encode({ code, reason }: CloseInfo): Buffer {
-    const bytes = Buffer.alloc(MARKER_BYTES + 4);
-    this.#marker.copy(bytes);
-    bytes.writeUInt32LE(code, MARKER_BYTES);
-    return Buffer.concat([bytes, Buffer.from(reason)]);
+    const recordBytes = Buffer.alloc(MARKER_BYTES + 4);
+    this.#closeMarker.copy(recordBytes);
+    recordBytes.writeUInt32LE(code, MARKER_BYTES);
+    return Buffer.concat([recordBytes, Buffer.from(reason)]);
   }
 
   /**
@@ -30,25 +30,25 @@ export class CloseRecordCodec {
    */
   dataLength(chunk: Buffer): number {
     if (this.#beginsWithRecord(chunk)) return 0;
-    const start = chunk.indexOf(this.#marker, Math.max(0, chunk.length - MAX_RECORD_BYTES));
-    return start < 0 || start + MARKER_BYTES + 4 > chunk.length ? chunk.length : start;
+    const markerOffset = chunk.indexOf(this.#closeMarker, Math.max(0, chunk.length - MAX_RECORD_BYTES));
+    return markerOffset < 0 || markerOffset + MARKER_BYTES + 4 > chunk.length ? chunk.length : markerOffset;
   }
 
   /** Returns how the peer closed the connection, or `undefined` if the bytes are data. */
   decode(bytes: Buffer): CloseInfo | undefined {
     if (!this.#beginsWithRecord(bytes)) return undefined;
-    const code = bytes.readUInt32LE(MARKER_BYTES);
+    const closeCode = bytes.readUInt32LE(MARKER_BYTES);
     const reason = cutCloseReason(bytes.toString('utf8', MARKER_BYTES + 4));
-    return code === CERTIFICATE_REFUSED
+    return closeCode === CERTIFICATE_REFUSED
       ? { code: 0, reason, by: 'remote', isTlsRefusal: true }
-      : { code, reason, by: 'remote' };
+      : { code: closeCode, reason, by: 'remote' };
   }
 
   #beginsWithRecord(bytes: Buffer): boolean {
     return (
-      bytes[0] === this.#marker[0] &&
+      bytes[0] === this.#closeMarker[0] &&
       bytes.length >= MARKER_BYTES + 4 &&
-      this.#marker.equals(bytes.subarray(0, MARKER_BYTES))
+      this.#closeMarker.equals(bytes.subarray(0, MARKER_BYTES))
     );
   }
 }

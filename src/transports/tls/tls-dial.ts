@@ -54,15 +54,15 @@ export async function dialTls({
   identities,
   signal,
 }: TlsDialOptions): Promise<Connection> {
-  const checked = checkConnectOptions(options, identities);
+  const checkedOptions = checkConnectOptions(options, identities);
   return connectToHost({
     address,
     excluded: options.excluded,
-    timeoutMs: checked.connectTimeoutMs,
+    timeoutMs: checkedOptions.connectTimeoutMs,
     signal,
     hint: 'check that the server runs, listens on TLS (TCP) there, and that no firewall drops its packets',
     connect: (ip, port, attemptSignal) =>
-      new TlsAttempt({ ip, port, address, options: checked, tickets, contexts }).run(attemptSignal),
+      new TlsAttempt({ ip, port, address, options: checkedOptions, tickets, contexts }).run(attemptSignal),
   });
 }
 
@@ -78,7 +78,7 @@ interface AttemptOptions {
 
 /** One attempt to connect to one IP address, until its handshake is complete. */
 class TlsAttempt {
-  readonly #attempt: AttemptOptions;
+  readonly #attemptOptions: AttemptOptions;
   readonly #outcome = new Deferred<TlsConnection>();
   readonly #resolvedAddress: string;
   readonly #ticketKey: string;
@@ -89,7 +89,7 @@ class TlsAttempt {
   readonly #offeredTicket: KeptTicket | undefined;
 
   constructor(attempt: AttemptOptions) {
-    this.#attempt = attempt;
+    this.#attemptOptions = attempt;
     const { ip, port, options, tickets } = attempt;
     this.#resolvedAddress = formatAddress(ip, port);
     this.#ticketKey = tickets.cacheKey({
@@ -120,20 +120,20 @@ class TlsAttempt {
   }
 
   #connect(): TLSSocket {
-    const { ip, port, options, contexts } = this.#attempt;
-    const session = this.#offeredTicket?.ticket;
+    const { ip, port, options, contexts } = this.#attemptOptions;
+    const sessionTicket = this.#offeredTicket?.ticket;
     const input = new TlsInput();
     const settings: ConnectionOptions & { readonly onread: OnReadOpts } = {
       host: ip,
       port,
-      ...expectedName(options.serverName),
+      ...serverNameOptions(options.serverName),
       // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0, perhaps set for something else, would turn off
       // all checks.
       rejectUnauthorized: true,
       secureContext: contexts.get(options.identity),
       ALPNProtocols: [options.alpn],
       onread: input.onread,
-      ...(session === undefined ? {} : { session }),
+      ...(sessionTicket === undefined ? {} : { session: sessionTicket }),
     };
     const socket = connect(settings);
     // Node.js converts the whole certificate chain for `checkServerIdentity`, including
@@ -141,7 +141,7 @@ class TlsAttempt {
     // option turns that off, so the socket's method is replaced with one that returns only the
     // verified leaf.
     socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
-    const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#target()));
+    const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#describeTarget()));
     const onEnd = (): void => onFailure();
     socket.on('error', onFailure);
     socket.on('close', onEnd);
@@ -154,12 +154,14 @@ class TlsAttempt {
   }
 
   #onSecure(socket: TLSSocket, input: TlsInput): void {
-    const { alpn, idleTimeoutMs } = this.#attempt.options;
-    if (socket.alpnProtocol !== alpn) return this.#fail(noCommonProtocol(this.#target()));
+    const { alpn, idleTimeoutMs } = this.#attemptOptions.options;
+    if (socket.alpnProtocol !== alpn) return this.#fail(noCommonProtocol(this.#describeTarget()));
     const isResumed = socket.isSessionReused();
-    const server = isResumed && this.#offeredTicket ? this.#offeredTicket.server : checkedServerOf(socket);
-    socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#ticketKey, { ticket, server }));
-    const { certificate } = server;
+    const checkedServer = isResumed && this.#offeredTicket ? this.#offeredTicket.server : checkedServerOf(socket);
+    socket.on('session', (ticket) =>
+      this.#attemptOptions.tickets.keep(this.#ticketKey, { ticket, server: checkedServer }),
+    );
+    const { certificate } = checkedServer;
     const address = this.#resolvedAddress;
     const peer = certificate === undefined ? { address } : { address, certificate };
     this.#outcome.resolve(new TlsConnection({ socket, peer, input, isResumed, idleTimeoutMs }));
@@ -167,12 +169,12 @@ class TlsAttempt {
 
   #fail(error: RpcError): void {
     // The ticket may have caused the failure, so drop it. The next attempt does a full handshake.
-    this.#attempt.tickets.drop(this.#ticketKey);
+    this.#attemptOptions.tickets.drop(this.#ticketKey);
     this.#outcome.reject(error);
   }
 
-  #target(): TlsTarget {
-    const { address, options } = this.#attempt;
+  #describeTarget(): TlsTarget {
+    const { address, options } = this.#attemptOptions;
     const { serverName, alpn, trust } = options;
     return {
       address: this.#resolvedAddress === address ? address : `${address} (${this.#resolvedAddress})`,
@@ -184,10 +186,10 @@ class TlsAttempt {
 }
 
 function checkedServerOf(socket: TLSSocket): CheckedServer {
-  const presented = certificateOf(socket);
+  const serverCertificate = certificateOf(socket);
   return {
-    certificate: presented && toPeerCertificate(presented),
-    validToMs: Date.parse(presented?.validTo ?? ''),
+    certificate: serverCertificate && toPeerCertificate(serverCertificate),
+    validToMs: Date.parse(serverCertificate?.validTo ?? ''),
     checkedAt: performance.now(),
   };
 }
@@ -202,12 +204,12 @@ function checkedServerOf(socket: TLSSocket): CheckedServer {
  * - A self-signed certificate needs no matching name, because it passes verification only if it is
  *   in `ca`.
  */
-function expectedName(serverName: string): ConnectionOptions {
+function serverNameOptions(serverName: string): ConnectionOptions {
   return {
     ...(isIP(serverName) === 0 ? { servername: serverName } : {}),
     checkServerIdentity: (_host, certificate) => {
-      const mismatch = checkServerIdentity(serverName, { ...certificate, subject: NO_SUBJECT });
-      return mismatch && !isSelfSigned(new X509Certificate(certificate.raw)) ? mismatch : undefined;
+      const nameMismatchError = checkServerIdentity(serverName, { ...certificate, subject: NO_SUBJECT });
+      return nameMismatchError && !isSelfSigned(new X509Certificate(certificate.raw)) ? nameMismatchError : undefined;
     },
   };
 }

@@ -28,12 +28,12 @@ export function tlsDialError(cause: Error | undefined, target: TlsTarget): RpcEr
     });
   }
   if (isAlpnRefusal(code)) return noCommonProtocol(target, cause);
-  if (NOT_TLS.has(code)) {
+  if (NOT_TLS_CODES.has(code)) {
     return new RpcError('FAILED_PRECONDITION', `${address} does not speak TLS 1.3 (${code}); check the port`, options);
   }
-  const explained = explainCertificate(cause, target) ?? explainAlert(code);
-  if (explained !== undefined)
-    return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explained}`, options);
+  const explanation = explainCertificate(cause, target) ?? explainAlert(code);
+  if (explanation !== undefined)
+    return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explanation}`, options);
   if (cause === undefined || code === 'ECONNRESET' || code === 'EPIPE') {
     const reason = 'the server closed the connection during the handshake';
     return new RpcError('UNAVAILABLE', `Connecting to ${address} failed: ${reason}`, { ...options, notTaken: true });
@@ -72,18 +72,19 @@ export function toLossInfo(cause: Error | undefined): CloseInfo {
 export function describeRefusal(problem: string | undefined): string {
   if (problem === undefined) return `the peer rejected the TLS handshake: ${CERTIFICATE_REQUIRED}`;
   if (problem === 'INVALID_PURPOSE') return `the peer rejected the TLS handshake: ${wrongPurpose('client')}`;
-  const what = UNKNOWN_AUTHORITY.has(problem)
+  const problemText = UNKNOWN_AUTHORITY_CODES.has(problem)
     ? 'unknown certificate authority'
-    : EXPIRED.has(problem)
+    : EXPIRED_CODES.has(problem)
       ? 'certificate expired or not valid yet'
       : problem;
-  return `the peer rejected the TLS handshake: ${what}; ${CHECK_OWN_CERTIFICATE}`;
+  return `the peer rejected the TLS handshake: ${problemText}; ${CHECK_OWN_CERTIFICATE}`;
 }
 
 function explainCertificate(cause: Error | undefined, { serverName, trust }: TlsTarget): string | undefined {
   const code = codeOf(cause);
-  if (UNKNOWN_AUTHORITY.has(code)) return `the server's certificate is not signed by ${trust} (unknown authority)`;
-  if (EXPIRED.has(code))
+  if (UNKNOWN_AUTHORITY_CODES.has(code))
+    return `the server's certificate is not signed by ${trust} (unknown authority)`;
+  if (EXPIRED_CODES.has(code))
     return "the server's certificate has expired or is not valid yet; renew it, and check both clocks";
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return missingName(
@@ -91,13 +92,13 @@ function explainCertificate(cause: Error | undefined, { serverName, trust }: Tls
       (cause as { readonly cert?: { readonly subjectaltname?: string } }).cert?.subjectaltname,
     );
   if (code === 'INVALID_PURPOSE') return wrongPurpose('server');
-  if (VERIFICATION.test(code)) return `the server's certificate was not accepted (${code})`;
+  if (VERIFY_ERROR_PATTERN.test(code)) return `the server's certificate was not accepted (${code})`;
   return undefined;
 }
 
 /** Describes why the peer rejected the handshake, from the code of its alert (RFC 8446, 6.2). */
 function explainAlert(code: string): string | undefined {
-  const alert = ALERT.exec(code)?.[1];
+  const alert = ALERT_CODE_PATTERN.exec(code)?.[1];
   if (alert === undefined || isAlpnRefusal(code)) return undefined;
   if (alert === 'CERTIFICATE_REQUIRED') return CERTIFICATE_REQUIRED;
   const name = alert === 'UNKNOWN_CA' ? 'unknown certificate authority' : alert.toLowerCase().replaceAll('_', ' ');
@@ -119,18 +120,19 @@ const CHECK_OWN_CERTIFICATE =
 /**
  * OpenSSL's verification errors for a certificate from an unknown authority, as Node.js names them.
  */
-const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
+const UNKNOWN_AUTHORITY_CODES: ReadonlySet<string> = new Set([
   'UNABLE_TO_GET_ISSUER_CERT',
   'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
   'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
   'DEPTH_ZERO_SELF_SIGNED_CERT',
   'SELF_SIGNED_CERT_IN_CHAIN',
 ]);
-const EXPIRED: ReadonlySet<string> = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);
-const VERIFICATION = /^(?:CERT_|CRL_|INVALID_(?:CA|PURPOSE)|PATH_LENGTH|HOSTNAME_MISMATCH|ERR_TLS_CERT|UNSPECIFIED$)/;
-const ALERT = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(\w+)$/;
+const EXPIRED_CODES: ReadonlySet<string> = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);
+const VERIFY_ERROR_PATTERN =
+  /^(?:CERT_|CRL_|INVALID_(?:CA|PURPOSE)|PATH_LENGTH|HOSTNAME_MISMATCH|ERR_TLS_CERT|UNSPECIFIED$)/;
+const ALERT_CODE_PATTERN = /^ERR_SSL_(?:TLSV1|TLSV13|SSLV3|SSL\/TLS)_ALERT_(\w+)$/;
 /** OpenSSL's errors when the peer does not speak TLS, or only an older version. */
-const NOT_TLS: ReadonlySet<string> = new Set([
+const NOT_TLS_CODES: ReadonlySet<string> = new Set([
   'ERR_SSL_WRONG_VERSION_NUMBER',
   'ERR_SSL_UNSUPPORTED_PROTOCOL',
   'ERR_SSL_TLSV1_ALERT_PROTOCOL_VERSION',

@@ -17,7 +17,7 @@ export class TlsInput {
 
   /** For the option `onread` of `tls.connect`. */
   readonly onread: OnReadOpts = {
-    buffer: Buffer.allocUnsafeSlow(READ_BYTES),
+    buffer: Buffer.allocUnsafeSlow(READ_BUFFER_BYTES),
     callback: (count, buffer) => this.#onRead(buffer as Buffer, count),
   };
 
@@ -50,4 +50,4 @@ export class TlsInput {
 }
 
 /** The size of the largest TLS record, and the most that Node.js reads at once. */
-const READ_BYTES = 16_384;
+const READ_BUFFER_BYTES = 16_384;

@@ -17,10 +17,11 @@ export class TlsLane implements Lane {
    * pending in a socket into one buffer. To avoid that copy, writes with a lender, which are large,
    * wait here until the socket is idle. All later writes wait behind them to keep the order.
    */
-  readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
+  readonly #waitingWrites = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
   /**
-   * The small writes that follow those in `#waiting`, joined into one buffer. A peer that does not
-   * read can cause 150,000 small writes, and Node.js would run all their callbacks at once.
+   * The small writes that follow those in `#waitingWrites`, joined into one buffer. A peer that
+   * does not read can cause 150,000 small writes, and Node.js would run all their callbacks at
+   * once.
    */
   #joinedSmallWrites: ByteWriter | undefined;
   #waitingBytes = 0;
@@ -29,8 +30,8 @@ export class TlsLane implements Lane {
   #lender: MemoryLender | undefined;
   /** Whether `write` has returned false, so that the handler is waiting for `onDrain`. */
   #isFull = false;
-  #fullSince = 0;
-  #limitBytes = SLOW_LIMIT_BYTES;
+  #fullSinceMs = 0;
+  #bufferLimitBytes = SLOW_LIMIT_BYTES;
   #isClosed = false;
 
   /** `now` returns monotonic milliseconds. */
@@ -50,9 +51,9 @@ export class TlsLane implements Lane {
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
     if (this.#waitingBytes === 0 && this.#canSend(lender)) this.#send(bytes, lender);
-    else this.#wait(bytes, lender);
-    if (this.#waitingBytes + this.#socket.writableLength < this.#limitBytes) return true;
-    if (!this.#isFull) this.#fullSince = this.#now();
+    else this.#queueWrite(bytes, lender);
+    if (this.#waitingBytes + this.#socket.writableLength < this.#bufferLimitBytes) return true;
+    if (!this.#isFull) this.#fullSinceMs = this.#now();
     this.#isFull = true;
     return false;
   }
@@ -78,41 +79,42 @@ export class TlsLane implements Lane {
    * socket.
    */
   end(last: Uint8Array): void {
-    this.#queueJoined();
-    for (let next = this.#waiting.shift(); next; next = this.#waiting.shift()) this.#socket.write(next.bytes);
+    this.#queueJoinedWrites();
+    for (let nextWrite = this.#waitingWrites.shift(); nextWrite; nextWrite = this.#waitingWrites.shift())
+      this.#socket.write(nextWrite.bytes);
     this.stop();
-    const end = (): void => void this.#socket.end(last);
+    const endSocket = (): void => void this.#socket.end(last);
     // Node.js may join waiting writes into one record, so `last` is written when nothing else is
     // waiting.
-    if (this.#socket.writableLength === 0) end();
-    else this.#socket.write(NOTHING, end);
+    if (this.#socket.writableLength === 0) endSocket();
+    else this.#socket.write(EMPTY_BYTES, endSocket);
   }
 
   /** The connection has ended: nothing is sent or reported any more. */
   stop(): void {
     this.#isClosed = true;
-    this.#waiting.clear();
+    this.#waitingWrites.clear();
     this.#joinedSmallWrites = undefined;
   }
 
-  #wait(bytes: Uint8Array, lender: MemoryLender | undefined): void {
+  #queueWrite(bytes: Uint8Array, lender: MemoryLender | undefined): void {
     this.#waitingBytes += bytes.length;
     if (lender === undefined && bytes.length < SMALL_WRITE_BYTES) {
       this.#joinedSmallWrites ??= new ByteWriter(bytes.length);
       this.#joinedSmallWrites.writeRaw(bytes);
     } else {
-      this.#queueJoined();
-      this.#waiting.push({ bytes, lender });
+      this.#queueJoinedWrites();
+      this.#waitingWrites.push({ bytes, lender });
     }
   }
 
-  #queueJoined(): void {
-    if (this.#joinedSmallWrites) this.#waiting.push({ bytes: this.#joinedSmallWrites.view(), lender: undefined });
+  #queueJoinedWrites(): void {
+    if (this.#joinedSmallWrites) this.#waitingWrites.push({ bytes: this.#joinedSmallWrites.view(), lender: undefined });
     this.#joinedSmallWrites = undefined;
   }
 
   #canSend(lender: MemoryLender | undefined): boolean {
-    return this.#unfinishedWrites < (lender === undefined ? MAX_WRITES : 1);
+    return this.#unfinishedWrites < (lender === undefined ? MAX_UNFINISHED_WRITES : 1);
   }
 
   #send(bytes: Uint8Array, lender: MemoryLender | undefined): void {
@@ -126,29 +128,33 @@ export class TlsLane implements Lane {
     this.#unfinishedWrites--;
     this.#lender?.onWritten();
     this.#lender = undefined;
-    this.#queueJoined();
-    for (let next = this.#waiting.peek(); next && this.#canSend(next.lender); next = this.#waiting.peek()) {
-      this.#waiting.shift();
-      this.#waitingBytes -= next.bytes.length;
-      this.#send(next.bytes, next.lender);
+    this.#queueJoinedWrites();
+    for (
+      let nextWrite = this.#waitingWrites.peek();
+      nextWrite && this.#canSend(nextWrite.lender);
+      nextWrite = this.#waitingWrites.peek()
+    ) {
+      this.#waitingWrites.shift();
+      this.#waitingBytes -= nextWrite.bytes.length;
+      this.#send(nextWrite.bytes, nextWrite.lender);
     }
     if (this.#unfinishedWrites === 0 && this.#isFull) this.#drain();
   };
 
   #drain(): void {
     this.#isFull = false;
-    this.#limitBytes = this.#now() - this.#fullSince < FAST_DRAIN_MS ? FAST_LIMIT_BYTES : SLOW_LIMIT_BYTES;
+    this.#bufferLimitBytes = this.#now() - this.#fullSinceMs < FAST_DRAIN_MS ? FAST_LIMIT_BYTES : SLOW_LIMIT_BYTES;
     this.#handler?.onDrain();
   }
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 /**
  * The most writes that may be unfinished in the socket. Only a peer that reads too slowly causes
  * this many.
  */
-const MAX_WRITES = 256;
+const MAX_UNFINISHED_WRITES = 256;
 const SMALL_WRITE_BYTES = 1_024;
 
 /**

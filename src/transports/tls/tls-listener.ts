@@ -40,22 +40,25 @@ import { describeRefusal } from './tls-error.ts';
  */
 export async function listenTls(options: ListenOptions): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
-  const checked = checkListenOptions(options);
+  const checkedOptions = checkListenOptions(options);
   const exclusive = options.exclusive === true;
   const reusePort = options.reusePort === true && !exclusive;
   // Workers of `node:cluster` share their ports even where `reusePort` is not supported.
   if (reusePort && !(await isClusterWorker())) expectReusePort();
   const [ip] = await resolveHost(host);
   const { onConnection, maxConnectionsPerAddress = Number.POSITIVE_INFINITY } = options;
-  const listener = new TlsListener({ ...checked, onConnection, maxConnectionsPerAddress }, await isPortShared(options));
+  const listener = new TlsListener(
+    { ...checkedOptions, onConnection, maxConnectionsPerAddress },
+    await isPortShared(options),
+  );
   await listener.start({ host: ip, port, reusePort, exclusive });
   return listener;
 }
 
 function expectReusePort(): void {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-  const isNew = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
-  if (isNew && process.platform === 'linux') return;
+  const supportsReusePort = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
+  if (supportsReusePort && process.platform === 'linux') return;
   throw new RpcError(
     'FAILED_PRECONDITION',
     `The option reusePort needs Linux and, for TLS, Node.js 22.12 or 23.1; this is ${process.platform} with Node.js ${process.versions.node}. ` +
@@ -82,18 +85,18 @@ class TlsListener implements Listener {
   readonly #connections = new Set<TlsConnection>();
   /** All open sockets, including those in a handshake and those that are closing. */
   readonly #sockets = new Set<Socket>();
-  readonly #perAddress = new AddressCounts();
+  readonly #countsPerAddress = new AddressCounts();
   /** Replaces the server's context for clients that send a server name. */
   #sniContext: SecureContext | undefined;
   #address = '';
-  #closing: Promise<void> | undefined;
+  #closePromise: Promise<void> | undefined;
 
   constructor(options: TlsListenerOptions, isShared: boolean) {
     this.isShared = isShared;
     this.#options = options;
     this.#sniContext = partialChainContextOf(options);
     this.#server = createServer({
-      ...contextOf(options),
+      ...secureContextOptions(options),
       SNICallback: (_name, done) => done(null, this.#sniContext),
       ALPNProtocols: [options.alpn],
       requestCert: options.clientAuth !== 'none',
@@ -105,8 +108,8 @@ class TlsListener implements Listener {
     });
     // Node.js silently drops connections above this number. The margin lets #onSecure refuse the
     // connections above the user's limit with a reason.
-    this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
-    this.#server.on('connection', (socket) => this.#track(socket));
+    this.#server.maxConnections = options.maxConnections + REFUSABLE_CONNECTIONS;
+    this.#server.on('connection', (socket) => this.#trackSocket(socket));
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
     // These errors come from clients that never finished their handshake, such as port scanners.
     this.#server.on('tlsClientError', (_error, socket) => socket.destroy());
@@ -117,12 +120,12 @@ class TlsListener implements Listener {
   }
 
   async start({ host, port, reusePort, exclusive }: TcpPort): Promise<void> {
-    const bound = new Deferred<void>();
+    const whenBound = new Deferred<void>();
     const onError = (error: Error): void =>
-      bound.reject(bindError(error, { address: formatAddress(host, port), protocol: 'TCP' }));
+      whenBound.reject(bindError(error, { address: formatAddress(host, port), protocol: 'TCP' }));
     this.#server.once('error', onError);
-    this.#server.listen({ host, port, reusePort, exclusive, backlog: BACKLOG }, () => bound.resolve());
-    await bound.promise;
+    this.#server.listen({ host, port, reusePort, exclusive, backlog: LISTEN_BACKLOG }, () => whenBound.resolve());
+    await whenBound.promise;
     this.#server.off('error', onError);
     // Accepting a connection can fail later, when the process has too many open files. That must
     // not crash the server, and the client sees an error of its own.
@@ -137,7 +140,7 @@ class TlsListener implements Listener {
    */
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
-    this.#server.setSecureContext(contextOf(options));
+    this.#server.setSecureContext(secureContextOptions(options));
     this.#sniContext = partialChainContextOf(options);
     this.#options = options;
   }
@@ -148,26 +151,26 @@ class TlsListener implements Listener {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
+    this.#closePromise ??= this.#close();
+    return this.#closePromise;
   }
 
   async #close(): Promise<void> {
-    const closed = new Deferred<void>();
-    this.#server.close(() => closed.resolve());
+    const whenClosed = new Deferred<void>();
+    this.#server.close(() => whenClosed.resolve());
     for (const connection of this.#connections) connection.close(0, 'the server closed');
     // Clients in a handshake get time to finish it and to receive the reason.
     const timer = setTimeout(() => {
       for (const socket of this.#sockets) socket.destroy();
     }, LINGER_MS);
-    await closed.promise;
+    await whenClosed.promise;
     clearTimeout(timer);
   }
 
-  #track(socket: Socket): void {
+  #trackSocket(socket: Socket): void {
     const host = socket.remoteAddress ?? '';
-    if (this.#perAddress.of(host) >= this.#options.maxConnectionsPerAddress) return void socket.destroy();
-    const releaseAddressCount = this.#perAddress.add(host);
+    if (this.#countsPerAddress.of(host) >= this.#options.maxConnectionsPerAddress) return void socket.destroy();
+    const releaseAddressCount = this.#countsPerAddress.add(host);
     this.#sockets.add(socket);
     socket.on('close', () => {
       this.#sockets.delete(socket);
@@ -181,8 +184,9 @@ class TlsListener implements Listener {
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
     // Parse the certificate only if it was verified, because otherwise it may contain anything.
-    const verified = socket.authorized ? certificateOf(socket) : undefined;
-    const certificate = verified && isTrusted(this.#options, verified.raw) ? verified : undefined;
+    const verifiedCertificate = socket.authorized ? certificateOf(socket) : undefined;
+    const certificate =
+      verifiedCertificate && isTrusted(this.#options, verifiedCertificate.raw) ? verifiedCertificate : undefined;
     const refusal = this.#refusalOf(socket, certificate);
     // This call is made for its side effect: it clears OpenSSL's pending errors about the
     // certificate. Node.js 26 would otherwise close the socket before the client has received the
@@ -196,7 +200,7 @@ class TlsListener implements Listener {
       onEnded: (ended) => this.#connections.delete(ended),
     });
     if (refusal !== undefined) return connection.close(CERTIFICATE_REFUSED, refusal);
-    if (this.#closing !== undefined) return connection.close(0, 'the server closed');
+    if (this.#closePromise !== undefined) return connection.close(0, 'the server closed');
     if (this.#connections.size >= maxConnections)
       return connection.close(0, `the server has reached its limit of ${maxConnections} connections`);
     this.#connections.add(connection);
@@ -230,13 +234,13 @@ function hasBadCertificate(socket: TLSSocket): boolean {
   );
 }
 
-function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {
+function secureContextOptions({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {
   return {
     cert,
     key,
     ...(ca === undefined ? {} : { ca: toOpenSslServerTrust(ca, cert) }),
     ...TLS_VERSIONS,
-    ecdhCurve: KEY_EXCHANGES.filter(isSupported).join(':'),
+    ecdhCurve: KEY_EXCHANGES.filter(isCurveSupported).join(':'),
   };
 }
 
@@ -248,7 +252,11 @@ function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions 
 function partialChainContextOf(options: TlsListenerOptions): SecureContext | undefined {
   const { ca, cert } = options;
   if (ca === undefined || !hasIssuedCertificate(ca)) return undefined;
-  return createSecureContext({ ...contextOf(options), ca: toOpenSslTrust(ca, cert), allowPartialTrustChain: true });
+  return createSecureContext({
+    ...secureContextOptions(options),
+    ca: toOpenSslTrust(ca, cert),
+    allowPartialTrustChain: true,
+  });
 }
 
 /**
@@ -257,7 +265,7 @@ function partialChainContextOf(options: TlsListenerOptions): SecureContext | und
  */
 const KEY_EXCHANGES = ['X25519MLKEM768', 'X25519', 'P-256'];
 
-function isSupported(ecdhCurve: string): boolean {
+function isCurveSupported(ecdhCurve: string): boolean {
   try {
     createSecureContext({ ecdhCurve });
     return true;
@@ -272,10 +280,10 @@ function ignore(): void {
 }
 
 /** How many connections above `maxConnections` can be refused with a reason at the same time. */
-const EXTRA_CONNECTIONS = 256;
+const REFUSABLE_CONNECTIONS = 256;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /**
  * How many clients can wait to be accepted: enough for 200 that connect at the same moment. The
  * system may reduce it.
  */
-const BACKLOG = 1024;
+const LISTEN_BACKLOG = 1024;

@@ -15,7 +15,7 @@ import { listenTls } from './tls-listener.ts';
  * later connections to the same server faster.
  */
 export function tlsTransport(): Transport {
-  const state = { tickets: new TicketStore(), contexts: new TlsContexts(), identities: new CheckedIdentities() };
+  const dialCaches = { tickets: new TicketStore(), contexts: new TlsContexts(), identities: new CheckedIdentities() };
   return {
     name: 'tls',
     listen: async (options) => {
@@ -24,7 +24,7 @@ export function tlsTransport(): Transport {
     },
     connect: async (address, options, signal) => {
       expectKeyExport();
-      return dialTls({ address, options, ...state, signal });
+      return dialTls({ address, options, ...dialCaches, signal });
     },
   };
 }

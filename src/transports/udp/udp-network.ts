@@ -17,9 +17,9 @@ import { LookupQueue, resolveHost, systemNames } from '../system-names.ts';
  * s, and not for each datagram.
  */
 export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
-  const lookups = new HostLookups(options);
+  const hostLookups = new HostLookups(options);
   return {
-    bind: (address, onMessage) => bindUdp(address, onMessage, lookups),
+    bind: (address, onMessage) => bindUdp(address, onMessage, hostLookups),
     names: systemNames(),
     hostSeenFrom,
     hostName: hostname(),
@@ -33,7 +33,7 @@ export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
 async function hostSeenFrom(ip: string): Promise<string | undefined> {
   const socket = createSocket(isIP(ip) === 6 ? 'udp6' : 'udp4');
   try {
-    socket.connect(ANY_PORT, ip);
+    socket.connect(ROUTE_PROBE_PORT, ip);
     await once(socket, 'connect');
     return socket.address().address;
   } catch {
@@ -43,24 +43,24 @@ async function hostSeenFrom(ip: string): Promise<string | undefined> {
   }
 }
 
-const ANY_PORT = 9;
+const ROUTE_PROBE_PORT = 9;
 
 async function bindUdp(
   address: string,
   onMessage: (bytes: Uint8Array, from: string) => void,
   lookups: HostLookups,
 ): Promise<DatagramSocket> {
-  const parsed = parseAddress(address);
-  if (parsed === undefined)
+  const parsedAddress = parseAddress(address);
+  if (parsedAddress === undefined)
     throw invalidArgument('address', 'host:port with a port from 0 to 65535 ([host]:port for IPv6)', address);
-  const bound = new Deferred<void>();
-  const socket = createSocket({ type: parsed.host.includes(':') ? 'udp6' : 'udp4', lookup: lookUpNamesOnly });
+  const whenBound = new Deferred<void>();
+  const socket = createSocket({ type: parsedAddress.host.includes(':') ? 'udp6' : 'udp4', lookup: lookUpNamesOnly });
   socket.once('error', (error) => {
     socket.close();
-    bound.reject(bindError(error, { address, protocol: 'UDP' }));
+    whenBound.reject(bindError(error, { address, protocol: 'UDP' }));
   });
-  socket.bind({ address: parsed.host, port: parsed.port, exclusive: true }, () => bound.resolve());
-  await bound.promise;
+  socket.bind({ address: parsedAddress.host, port: parsedAddress.port, exclusive: true }, () => whenBound.resolve());
+  await whenBound.promise;
   return new UdpSocket(socket, onMessage, lookups);
 }
 
@@ -73,23 +73,23 @@ function lookUpNamesOnly(
   options: LookupOneOptions,
   done: (error: Error | null, ip: string, family: number) => void,
 ): void {
-  const family = isIP(host);
-  if (family === 0) lookup(host, options, done);
-  else done(null, host, family);
+  const ipVersion = isIP(host);
+  if (ipVersion === 0) lookup(host, options, done);
+  else done(null, host, ipVersion);
 }
 
 class UdpSocket implements DatagramSocket {
   readonly address: string;
   readonly #socket: Socket;
-  readonly #lookups: HostLookups;
-  readonly #targets = new Map<string, Target | undefined>();
+  readonly #hostLookups: HostLookups;
+  readonly #targetCache = new Map<string, Target | undefined>();
   /** How many datagrams wait for a lookup. */
   #datagramsAwaitingLookup = 0;
-  #closed: Promise<void> | undefined;
+  #closePromise: Promise<void> | undefined;
 
   constructor(socket: Socket, onMessage: (bytes: Uint8Array, from: string) => void, lookups: HostLookups) {
     this.#socket = socket;
-    this.#lookups = lookups;
+    this.#hostLookups = lookups;
     const { address, port } = socket.address();
     this.address = formatAddress(address, port);
     socket.removeAllListeners('error');
@@ -100,28 +100,28 @@ class UdpSocket implements DatagramSocket {
   }
 
   send(bytes: Uint8Array, address: string): void {
-    const target = this.#target(address);
-    if (target === undefined || this.#closed !== undefined) return;
+    const target = this.#targetFor(address);
+    if (target === undefined || this.#closePromise !== undefined) return;
     // Copied, because the system may read the bytes after this returns.
     if (target.isName) this.#sendToName(Buffer.from(bytes), target);
     else this.#transmit(Buffer.from(bytes), target);
   }
 
   close(): Promise<void> {
-    this.#closed ??= this.#close();
-    return this.#closed;
+    this.#closePromise ??= this.#close();
+    return this.#closePromise;
   }
 
   #sendToName(copy: Buffer, { host, port }: Target): void {
-    const found = this.#lookups.find(host);
+    const lookupResult = this.#hostLookups.find(host);
     const transmit = (addresses: readonly string[]): void => {
-      const ip = this.#choose(addresses);
-      if (ip !== undefined && this.#closed === undefined) this.#transmit(copy, { host: ip, port });
+      const ip = this.#chooseIp(addresses);
+      if (ip !== undefined && this.#closePromise === undefined) this.#transmit(copy, { host: ip, port });
     };
-    if (!(found instanceof Promise)) return transmit(found);
-    if (this.#datagramsAwaitingLookup >= MAX_WAITING) return;
+    if (!(lookupResult instanceof Promise)) return transmit(lookupResult);
+    if (this.#datagramsAwaitingLookup >= MAX_WAITING_DATAGRAMS) return;
     this.#datagramsAwaitingLookup++;
-    void found.then((addresses) => {
+    void lookupResult.then((addresses) => {
       this.#datagramsAwaitingLookup--;
       transmit(addresses);
     });
@@ -133,37 +133,37 @@ class UdpSocket implements DatagramSocket {
   }
 
   async #close(): Promise<void> {
-    const closed = new Deferred<void>();
+    const whenClosed = new Deferred<void>();
     this.#socket.removeAllListeners('message');
-    this.#socket.close(() => closed.resolve());
-    await closed.promise;
+    this.#socket.close(() => whenClosed.resolve());
+    await whenClosed.promise;
   }
 
   /**
    * Parses an address and caches the result, because gossip keeps sending to the same addresses.
    */
-  #target(address: string): Target | undefined {
-    if (this.#targets.has(address)) return this.#targets.get(address);
+  #targetFor(address: string): Target | undefined {
+    if (this.#targetCache.has(address)) return this.#targetCache.get(address);
     // Bound the cache, so that a peer cannot fill the memory by inventing addresses.
-    if (this.#targets.size >= MAX_CACHED_TARGETS) this.#targets.clear();
+    if (this.#targetCache.size >= MAX_CACHED_TARGETS) this.#targetCache.clear();
     const target = this.#parseTarget(address);
-    this.#targets.set(address, target);
+    this.#targetCache.set(address, target);
     return target;
   }
 
   #parseTarget(address: string): Target | undefined {
-    const parsed = parseAddress(address);
-    if (parsed === undefined || parsed.port === 0) return undefined;
-    if (isIP(parsed.host) === 0) return { ...parsed, isName: true };
-    const host = this.#choose([parsed.host]);
-    return host === undefined ? undefined : { host, port: parsed.port, isName: false };
+    const parsedAddress = parseAddress(address);
+    if (parsedAddress === undefined || parsedAddress.port === 0) return undefined;
+    if (isIP(parsedAddress.host) === 0) return { ...parsedAddress, isName: true };
+    const host = this.#chooseIp([parsedAddress.host]);
+    return host === undefined ? undefined : { host, port: parsedAddress.port, isName: false };
   }
 
   /**
    * The first address that this socket can reach. A dual-stack socket reaches IPv4 addresses as
    * `::ffff:…`.
    */
-  #choose(addresses: readonly string[]): string | undefined {
+  #chooseIp(addresses: readonly string[]): string | undefined {
     const ipv4 = addresses.find((address) => isIP(address) === 4);
     if (!this.address.startsWith('[')) return ipv4;
     return addresses.find((address) => isIP(address) === 6) ?? (ipv4 && `::ffff:${ipv4}`);
@@ -191,7 +191,7 @@ const MAX_CACHED_TARGETS = 4096;
 /**
  * How many datagrams may wait for the first lookup of their host name. Further ones are dropped.
  */
-const MAX_WAITING = 64;
+const MAX_WAITING_DATAGRAMS = 64;
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
 
 export interface HostLookupsOptions {
@@ -204,20 +204,20 @@ export interface HostLookupsOptions {
 }
 
 /**
- * A DNS cache. A successful lookup is cached for {@link FRESH_MS}, and a failure for
- * {@link FAILED_MS}. The previous addresses stay in use while a new lookup runs, and after it has
- * failed, so a DNS outage does not make any node unreachable.
+ * A DNS cache. A successful lookup is cached for {@link SUCCESS_TTL_MS}, and a failure for
+ * {@link FAILURE_TTL_MS}. The previous addresses stay in use while a new lookup runs, and after it
+ * has failed, so a DNS outage does not make any node unreachable.
  */
 export class HostLookups {
   readonly #lookup: (host: string) => Promise<readonly string[]>;
   readonly #now: () => number;
-  readonly #found = new Map<string, Entry>();
+  readonly #resolvedHosts = new Map<string, DnsCacheEntry>();
   /**
    * The names that have never resolved. They have a cache of their own, so that names that a peer
    * invents cannot evict real entries.
    */
-  readonly #neverFound = new Map<string, Entry>();
-  readonly #queue = new LookupQueue();
+  readonly #unresolvedHosts = new Map<string, DnsCacheEntry>();
+  readonly #lookupQueue = new LookupQueue();
 
   constructor(options: HostLookupsOptions = {}) {
     this.#lookup = options.lookup ?? resolveHost;
@@ -229,55 +229,55 @@ export class HostLookups {
    * if no address is known yet and a lookup is pending. That promise never rejects.
    */
   find(host: string): readonly string[] | Promise<readonly string[]> {
-    const entry = this.#found.get(host) ?? this.#neverFound.get(host);
-    if (entry && this.#now() < entry.expiresAt) return entry.addresses;
-    const current = entry ?? { addresses: [], expiresAt: Number.NEGATIVE_INFINITY, pending: undefined };
-    if (current.pending === undefined) {
-      if (this.#queue.length >= MAX_QUEUED) return current.addresses;
-      current.pending = this.#queue.run(() => this.#renew(host, current));
+    const cachedEntry = this.#resolvedHosts.get(host) ?? this.#unresolvedHosts.get(host);
+    if (cachedEntry && this.#now() < cachedEntry.expiresAt) return cachedEntry.addresses;
+    const currentEntry = cachedEntry ?? { addresses: [], expiresAt: Number.NEGATIVE_INFINITY, pending: undefined };
+    if (currentEntry.pending === undefined) {
+      if (this.#lookupQueue.length >= MAX_QUEUED_LOOKUPS) return currentEntry.addresses;
+      currentEntry.pending = this.#lookupQueue.run(() => this.#refreshEntry(host, currentEntry));
     }
-    this.#keep(host, current);
-    return current.addresses.length > 0 ? current.addresses : current.pending;
+    this.#storeEntry(host, currentEntry);
+    return currentEntry.addresses.length > 0 ? currentEntry.addresses : currentEntry.pending;
   }
 
-  #keep(host: string, entry: Entry): void {
-    this.#neverFound.delete(host);
-    keepRecent(entry.addresses.length > 0 ? this.#found : this.#neverFound, {
+  #storeEntry(host: string, entry: DnsCacheEntry): void {
+    this.#unresolvedHosts.delete(host);
+    keepRecent(entry.addresses.length > 0 ? this.#resolvedHosts : this.#unresolvedHosts, {
       key: host,
       value: entry,
-      limit: MAX_NAMES,
+      limit: MAX_CACHED_NAMES,
     });
   }
 
-  async #renew(host: string, entry: Entry): Promise<readonly string[]> {
+  async #refreshEntry(host: string, entry: DnsCacheEntry): Promise<readonly string[]> {
     let isFound = false;
     try {
       const addresses = await this.#lookup(host);
       isFound = addresses.length > 0;
       if (isFound) {
         entry.addresses = addresses;
-        this.#keep(host, entry);
+        this.#storeEntry(host, entry);
       }
     } catch {
       // Keep the previous addresses. If there are none, datagrams to this host are dropped.
     }
-    entry.expiresAt = this.#now() + (isFound ? FRESH_MS : FAILED_MS);
+    entry.expiresAt = this.#now() + (isFound ? SUCCESS_TTL_MS : FAILURE_TTL_MS);
     entry.pending = undefined;
     return entry.addresses;
   }
 }
 
-interface Entry {
+interface DnsCacheEntry {
   addresses: readonly string[];
   expiresAt: number;
   pending: Promise<readonly string[]> | undefined;
 }
 
-const FRESH_MS = 30_000;
+const SUCCESS_TTL_MS = 30_000;
 /**
  * A failure is cached for less time, because a name may get its first address right after a failed
  * lookup.
  */
-const FAILED_MS = 10_000;
-const MAX_NAMES = 1_024;
-const MAX_QUEUED = 1_024;
+const FAILURE_TTL_MS = 10_000;
+const MAX_CACHED_NAMES = 1_024;
+const MAX_QUEUED_LOOKUPS = 1_024;

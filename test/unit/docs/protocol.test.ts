@@ -18,7 +18,7 @@ import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { MAX_PARTS, type Part, writePart } from '../../../src/cluster/swim/messages.ts';
 import { STATE_RANK } from '../../../src/cluster/swim/node-info.ts';
-import { PAGE_SIZE } from '../../../src/cluster/swim/sync.ts';
+import { MEMBERS_PER_PAGE } from '../../../src/cluster/swim/sync.ts';
 import { MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES } from '../../../src/cluster/swim/tags.ts';
 import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/cluster/swim/wire-fields.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/rpc/engine/call-settings.ts';
@@ -175,7 +175,7 @@ describe('docs/internals/protocol.md', () => {
         .sort(),
     );
     assert.ok(sectionOf(document, 'Internal methods').includes(`\`${JOIN_PROOF_KEY}\``));
-    assert.ok(sectionOf(document, 'Sync').includes(`Above ${grouped(PAGE_SIZE)} members`));
+    assert.ok(sectionOf(document, 'Sync').includes(`Above ${grouped(MEMBERS_PER_PAGE)} members`));
   });
 });
 

@@ -12,7 +12,7 @@ describe('a log of what clients do wrong', () => {
       logger: { debug: log, info: log, warn: log, error: log },
     });
     const note = (text: string): void =>
-      repeated.record('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
+      repeated.note('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
     const collect = garbageCollector();
     collect();
     const before = process.memoryUsage().heapUsed;
@@ -28,10 +28,10 @@ describe('a log of what clients do wrong', () => {
     let lines = 0;
     const log = (): void => void lines++;
     const repeated = new ThrottledLog({ clock, logger: { debug: log, info: log, warn: log, error: log } });
-    const note = (key: string): void => repeated.record('warn', 'the protocol was broken', { key, fields: () => ({}) });
+    const note = (key: string): void => repeated.note('warn', 'the protocol was broken', { key, fields: () => ({}) });
     for (let i = 0; i < 1_000; i++) note(`client ${i}`);
     assert.equal(lines, 100);
-    repeated.record('error', 'a handler failed', { key: 'Shop.buy', fields: () => ({}) });
+    repeated.note('error', 'a handler failed', { key: 'Shop.buy', fields: () => ({}) });
     assert.equal(lines, 101, 'other messages are not crowded out');
     clock.advance(60_000);
     note('client 1001');

@@ -40,14 +40,14 @@ export type Affinity =
 export class AffinityChoice {
   readonly #sentPrompts = new SentPrompts();
   /** Caches the hashes of each call's prompt, because a call may look for a worker many times. */
-  readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
+  readonly #promptCache = new WeakMap<object, Prompt & { readonly text: string }>();
   /**
    * For each call's prompt, the worker that was last chosen, and how many bytes of the prompt that
    * worker had received before. {@link recordRefusal} needs this to undo the choice.
    */
-  readonly #lengthsBefore = new WeakMap<Prompt, { readonly nodeId: string; readonly length: number }>();
+  readonly #previousLengths = new WeakMap<Prompt, { readonly nodeId: string; readonly length: number }>();
   /** The node id of the worker that got the last call with each string key, by the key's hash. */
-  readonly #lastWorkers = new Map<string, string>();
+  readonly #lastWorkerByKey = new Map<string, string>();
   /** The recent calls with an affinity at each worker, by node id. */
   readonly #recentCalls = new Map<string, RecentCalls>();
   #recentCallCount = 0;
@@ -64,9 +64,9 @@ export class AffinityChoice {
         : this.#chooseForPrompt(candidates, keyOrPrompt);
     const { nodeId } = candidates[index] as Candidate;
     if (typeof keyOrPrompt === 'number')
-      keepRecent(this.#lastWorkers, { key: String(keyOrPrompt), value: nodeId, limit: MAX_KEYS });
+      keepRecent(this.#lastWorkerByKey, { key: String(keyOrPrompt), value: nodeId, limit: MAX_AFFINITY_KEYS });
     else {
-      this.#lengthsBefore.set(keyOrPrompt, { nodeId, length: this.#sentPrompts.lengthAt(nodeId, keyOrPrompt) });
+      this.#previousLengths.set(keyOrPrompt, { nodeId, length: this.#sentPrompts.lengthAt(nodeId, keyOrPrompt) });
       this.#sentPrompts.add(nodeId, keyOrPrompt);
     }
     this.#countCall(nodeId, poolSize);
@@ -80,8 +80,8 @@ export class AffinityChoice {
   recordRefusal(nodeId: string, affinity: Affinity): void {
     if (typeof affinity === 'string') return;
     const prompt = this.#promptOf(affinity);
-    const before = this.#lengthsBefore.get(prompt);
-    if (before?.nodeId === nodeId) this.#sentPrompts.remove(nodeId, prompt, before.length);
+    const previousLength = this.#previousLengths.get(prompt);
+    if (previousLength?.nodeId === nodeId) this.#sentPrompts.remove(nodeId, prompt, previousLength.length);
   }
 
   /**
@@ -92,22 +92,22 @@ export class AffinityChoice {
   targetOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
     if (typeof affinity === 'string') {
       const key = hashText(affinity);
-      return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key)]?.nodeId;
+      return this.#lastWorkerByKey.get(String(key)) ?? preferred[chooseByHash(preferred, key)]?.nodeId;
     }
     const prompt = this.#promptOf(affinity);
-    const lengths = this.#cachedLengths(all, prompt);
-    const longest = Math.max(...lengths);
-    const index = lengths.indexOf(longest);
-    return index === lengths.lastIndexOf(longest)
+    const cachedLengths = this.#cachedLengths(all, prompt);
+    const longestCached = Math.max(...cachedLengths);
+    const index = cachedLengths.indexOf(longestCached);
+    return index === cachedLengths.lastIndexOf(longestCached)
       ? all[index]?.nodeId
-      : preferred[chooseByHash(preferred, keyOf(prompt, longest))]?.nodeId;
+      : preferred[chooseByHash(preferred, promptKeyHash(prompt, longestCached))]?.nodeId;
   }
 
   #promptOf(affinity: Exclude<Affinity, string>): Prompt {
     const { prefixOf: text, prompt } = affinity;
-    if (prompt === undefined && this.#prompts.get(affinity)?.text !== text)
-      this.#prompts.set(affinity, { text, ...this.#sentPrompts.read(text) });
-    return prompt ?? (this.#prompts.get(affinity) as Prompt);
+    if (prompt === undefined && this.#promptCache.get(affinity)?.text !== text)
+      this.#promptCache.set(affinity, { text, ...this.#sentPrompts.read(text) });
+    return prompt ?? (this.#promptCache.get(affinity) as Prompt);
   }
 
   /** Returns, for each candidate, how many leading bytes of the prompt it has probably cached. */
@@ -120,36 +120,37 @@ export class AffinityChoice {
 
   #chooseForPrompt(candidates: readonly Candidate[], prompt: Prompt): number {
     const { length } = prompt.whole;
-    const cached = this.#cachedLengths(candidates, prompt);
-    const calls = callsOf(candidates);
-    const [longest, fewestCalls] = [Math.max(...cached), Math.min(...calls)];
+    const cachedLengths = this.#cachedLengths(candidates, prompt);
+    const callCounts = callCountsOf(candidates);
+    const [longestCached, fewestCalls] = [Math.max(...cachedLengths), Math.min(...callCounts)];
     // Treat a widely shared prefix, such as a system prompt, as cached at every worker. Otherwise
     // the first worker that received it would attract all calls.
-    const commonLength = Math.max(Math.min(...cached), this.#sentPrompts.sharedPrefixLength(prompt));
-    const target = this.#chooseForKey(candidates, keyOf(prompt, commonLength));
-    const bytesLostAtTarget = longest - (cached[target] as number);
+    const commonLength = Math.max(Math.min(...cachedLengths), this.#sentPrompts.sharedPrefixLength(prompt));
+    const target = this.#chooseForKey(candidates, promptKeyHash(prompt, commonLength));
+    const bytesLostAtTarget = longestCached - (cachedLengths[target] as number);
     // Decide whether another caller sent the previous turn of this conversation. A plain text has
     // no message boundaries that would show this, so assume it if the workers' loads show that
     // other callers make many calls.
     const hasMissedTurn =
       prompt.key === undefined
-        ? (fewestCalls >= IDLE_CALLS || longest > commonLength + CHANCE_MATCH_BYTES) && isShared(candidates)
-        : hasMissedPreviousTurn(prompt, longest, bytesLostAtTarget);
-    const isSecondTurn = prompt.earlierLength > 0 && longest <= (prompt.keyEnd ?? -1);
+        ? (fewestCalls >= IDLE_CALLS || longestCached > commonLength + CHANCE_MATCH_BYTES) &&
+          hasOtherCallers(candidates)
+        : hasMissedPreviousTurn(prompt, longestCached, bytesLostAtTarget);
+    const isSecondTurn = prompt.earlierLength > 0 && longestCached <= (prompt.keyEnd ?? -1);
     const mayMoveToTarget = isSecondTurn && bytesLostAtTarget < MAX_MOVE_LOSS_SHARE * length;
-    if (hasMissedTurn || mayMoveToTarget) cached[target] = hasMissedTurn ? length : longest;
+    if (hasMissedTurn || mayMoveToTarget) cachedLengths[target] = hasMissedTurn ? length : longestCached;
     if (hasMissedTurn || mayMoveToTarget || fewestCalls >= IDLE_CALLS)
-      calls[target] = Math.max(
+      callCounts[target] = Math.max(
         fewestCalls,
-        (calls[target] as number) - (TARGET_DISCOUNT_CALLS * Math.max(...cached)) / (length || 1),
+        (callCounts[target] as number) - (TARGET_DISCOUNT_CALLS * Math.max(...cachedLengths)) / (length || 1),
       );
-    const scores = cached.map((bytes, at) => {
-      const work = 1 + length - Math.max(bytes, commonLength) + CACHED_COST * (length - commonLength);
+    const scores = cachedLengths.map((bytes, at) => {
+      const estimatedWork = 1 + length - Math.max(bytes, commonLength) + CACHED_BYTE_COST * (length - commonLength);
       const tieBreak = bytes > CHANCE_MATCH_BYTES ? bytes / (10 * length + 1) : 0;
-      return work * (2 + (calls[at] as number)) - tieBreak;
+      return estimatedWork * (2 + (callCounts[at] as number)) - tieBreak;
     });
-    const best = Math.min(...scores);
-    return scores[target] === best ? target : scores.indexOf(best);
+    const lowestScore = Math.min(...scores);
+    return scores[target] === lowestScore ? target : scores.indexOf(lowestScore);
   }
 
   /**
@@ -160,40 +161,40 @@ export class AffinityChoice {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
     const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
     const acceptedBy = ({ nodeId }: Candidate): number => this.#recentCalls.get(nodeId)?.accepted ?? 0;
-    let weights = 0;
-    let inFlight = 0;
-    let accepted = 0;
+    let totalWeight = 0;
+    let totalInFlight = 0;
+    let totalAccepted = 0;
     for (const candidate of candidates) {
-      weights += weightOf(candidate);
-      inFlight += candidate.callsInFlight;
-      accepted += acceptedBy(candidate);
+      totalWeight += weightOf(candidate);
+      totalInFlight += candidate.callsInFlight;
+      totalAccepted += acceptedBy(candidate);
     }
-    const rank = mix(key) % RANKS;
-    const skipped = new Set<number>();
-    while (skipped.size < Math.min(candidates.length, MAX_SKIPPED_WORKERS)) {
-      const index = chooseByHash(candidates, key, skipped);
+    const keyRank = mix(key) % KEY_RANK_COUNT;
+    const skippedIndexes = new Set<number>();
+    while (skippedIndexes.size < Math.min(candidates.length, MAX_SKIPPED_WORKERS)) {
+      const index = chooseByHash(candidates, key, skippedIndexes);
       const candidate = candidates[index] as Candidate;
-      const share = weightOf(candidate) / weights;
-      const fits = this.#recentCallsAt(candidate.nodeId).offer(
-        rank,
-        Math.max(MAX_LOAD_FACTOR * share * accepted, share * accepted + TOLERANCE_CALLS / 2),
+      const weightShare = weightOf(candidate) / totalWeight;
+      const fitsWithinShare = this.#recentCallsAt(candidate.nodeId).offer(
+        keyRank,
+        Math.max(MAX_LOAD_FACTOR * weightShare * totalAccepted, weightShare * totalAccepted + TOLERANCE_CALLS / 2),
       );
       // Also compare the calls in flight, because a slow worker builds up a backlog even if it gets
       // no more than its share of the calls.
-      const isBehind = candidate.callsInFlight >= 2 * share * inFlight + TOLERANCE_CALLS;
-      if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
-      skipped.add(index);
+      const isOverloaded = candidate.callsInFlight >= 2 * weightShare * totalInFlight + TOLERANCE_CALLS;
+      if (candidate.callsInFlight === 0 || (fitsWithinShare && !isOverloaded)) return index;
+      skippedIndexes.add(index);
     }
-    const loads = candidates.map(
+    const weightedLoads = candidates.map(
       (candidate) => (acceptedBy(candidate) + candidate.callsInFlight) / weightOf(candidate),
     );
-    return loads.indexOf(Math.min(...loads));
+    return weightedLoads.indexOf(Math.min(...weightedLoads));
   }
 
   #recentCallsAt(nodeId: string): RecentCalls {
-    const recent = this.#recentCalls.get(nodeId) ?? new RecentCalls();
-    this.#recentCalls.set(nodeId, recent);
-    return recent;
+    const recentCalls = this.#recentCalls.get(nodeId) ?? new RecentCalls();
+    this.#recentCalls.set(nodeId, recentCalls);
+    return recentCalls;
   }
 
   #countCall(nodeId: string, workers: number): void {
@@ -201,7 +202,8 @@ export class AffinityChoice {
     this.#recentCallCount++;
     if (this.#recentCallCount < HALVING_CALLS_PER_WORKER * workers) return;
     this.#recentCallCount /= 2;
-    for (const [id, recent] of this.#recentCalls) if (recent.halve() < 1) this.#recentCalls.delete(id);
+    for (const [workerId, recentCalls] of this.#recentCalls)
+      if (recentCalls.halve() < 1) this.#recentCalls.delete(workerId);
   }
 }
 
@@ -210,7 +212,7 @@ export class AffinityChoice {
  * so it uses the hash of its first prefix that is longer than `common`, the number of bytes that
  * all prompts share (such as a system prompt).
  */
-function keyOf({ key, prefixes, whole }: Prompt, commonLength: number): number {
+function promptKeyHash({ key, prefixes, whole }: Prompt, commonLength: number): number {
   return key ?? (prefixes.find(({ length }) => length > commonLength) ?? whole).hash;
 }
 
@@ -237,13 +239,13 @@ function hasMissedPreviousTurn(
  * Returns each worker's load as a number of calls, scaled as if every worker had the smallest
  * capacity among the candidates.
  */
-function callsOf(candidates: readonly Candidate[]): number[] {
-  const slots = Math.min(...candidates.map(({ capacity }) => capacity));
-  return candidates.map(({ cost, capacity }) => (Number.isFinite(capacity) ? cost * slots : cost));
+function callCountsOf(candidates: readonly Candidate[]): number[] {
+  const minCapacity = Math.min(...candidates.map(({ capacity }) => capacity));
+  return candidates.map(({ cost, capacity }) => (Number.isFinite(capacity) ? cost * minCapacity : cost));
 }
 
 /** Whether other callers make a large share of the calls that these workers are handling. */
-function isShared(candidates: readonly Candidate[]): boolean {
+function hasOtherCallers(candidates: readonly Candidate[]): boolean {
   const excessCost = ({ cost, capacity, callsInFlight }: Candidate): number =>
     cost * (Number.isFinite(capacity) ? capacity : 1) - MIN_UNSHARED_COST_RATIO * callsInFlight;
   return candidates.reduce((sum, candidate) => sum + excessCost(candidate), 0) < 0;
@@ -256,7 +258,7 @@ function isShared(candidates: readonly Candidate[]): boolean {
 class RecentCalls {
   accepted = 0;
   /** The number of calls for which this worker was considered, by the rank of their key. */
-  readonly #offeredByRank = new Float32Array(RANKS);
+  readonly #offeredByRank = new Float32Array(KEY_RANK_COUNT);
 
   /**
    * Counts a call whose key has this rank, and returns whether the worker should accept it. The
@@ -264,16 +266,17 @@ class RecentCalls {
    * does not fit. The call is accepted if all calls of its rank fit into what remains.
    */
   offer(rank: number, limit: number): boolean {
-    let left = limit;
-    for (const calls of this.#offeredByRank.subarray(0, rank)) if (calls <= left) left -= calls;
-    const calls = (this.#offeredByRank[rank] as number) + 1;
-    this.#offeredByRank[rank] = calls;
-    return calls <= left;
+    let callsLeft = limit;
+    for (const offeredCalls of this.#offeredByRank.subarray(0, rank))
+      if (offeredCalls <= callsLeft) callsLeft -= offeredCalls;
+    const offeredCalls = (this.#offeredByRank[rank] as number) + 1;
+    this.#offeredByRank[rank] = offeredCalls;
+    return offeredCalls <= callsLeft;
   }
 
   /** Halves all counts, and returns the new count of accepted calls. */
   halve(): number {
-    for (const [rank, calls] of this.#offeredByRank.entries()) this.#offeredByRank[rank] = calls / 2;
+    for (const [rank, offeredCalls] of this.#offeredByRank.entries()) this.#offeredByRank[rank] = offeredCalls / 2;
     this.accepted /= 2;
     return this.accepted;
   }
@@ -294,7 +297,7 @@ const MIN_UNSHARED_COST_RATIO = 7 / 8;
  * The work that a call causes even if its whole prompt is cached, as a fraction of the prompt's
  * length.
  */
-const CACHED_COST = 0.15;
+const CACHED_BYTE_COST = 0.15;
 /**
  * The advantage of a prompt's affinity target: up to this many of the target's calls in flight are
  * left out of its score, in proportion to how much of the prompt is cached.
@@ -322,7 +325,7 @@ const IDLE_CALLS = 0.75;
  * than this, the differences between workers are mostly random.
  */
 const TOLERANCE_CALLS = 6;
-const RANKS = 64;
+const KEY_RANK_COUNT = 64;
 const MAX_SKIPPED_WORKERS = 4;
 const HALVING_CALLS_PER_WORKER = 200;
-const MAX_KEYS = 50_000;
+const MAX_AFFINITY_KEYS = 50_000;

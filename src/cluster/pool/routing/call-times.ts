@@ -4,9 +4,9 @@
  * worker, and a *hanging* call always does.
  */
 export class CallTimes {
-  readonly #usualMs = new Quantile(0.75);
-  readonly #lateMs = new Quantile(0.95);
-  readonly #streamMs = new Quantile(0.95);
+  readonly #usualTimeQuantile = new Quantile(0.75);
+  readonly #lateTimeQuantile = new Quantile(0.95);
+  readonly #streamTimeQuantile = new Quantile(0.95);
   readonly #longestTimes = new LongestTimes();
   /**
    * For each worker, by node id, how many more overdue calls are tolerated before they count as
@@ -16,8 +16,8 @@ export class CallTimes {
 
   /** Records that a call got its response after `ms` milliseconds. */
   recordResponse(ms: number): void {
-    this.#usualMs.record(ms);
-    this.#lateMs.record(ms);
+    this.#usualTimeQuantile.record(ms);
+    this.#lateTimeQuantile.record(ms);
   }
 
   /**
@@ -25,7 +25,7 @@ export class CallTimes {
    * for items after the first.
    */
   recordStream(ms: number): void {
-    this.#streamMs.record(ms);
+    this.#streamTimeQuantile.record(ms);
   }
 
   /**
@@ -34,7 +34,7 @@ export class CallTimes {
    * leave every stream early, there will never be enough samples.
    */
   get streamMs(): number {
-    const { value } = this.#streamMs;
+    const { value } = this.#streamTimeQuantile;
     return Math.max(Number.isFinite(value) ? value : 0, MIN_OVERDUE_MS);
   }
 
@@ -48,8 +48,8 @@ export class CallTimes {
    */
   recordWorkerResponse(nodeId: string, ms: number, inFlight: number): void {
     this.#longestTimes.record(nodeId, ms);
-    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_ALLOWANCE;
-    if (ms < this.overdueMs) this.#setAllowance(nodeId, Math.min(allowance + 1, BASE_ALLOWANCE + inFlight));
+    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_OVERDUE_ALLOWANCE;
+    if (ms < this.overdueMs) this.#setAllowance(nodeId, Math.min(allowance + 1, BASE_OVERDUE_ALLOWANCE + inFlight));
   }
 
   /**
@@ -57,7 +57,7 @@ export class CallTimes {
    * which means that most of the worker's recent calls were overdue.
    */
   tryUseAllowance(nodeId: string): boolean {
-    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_ALLOWANCE;
+    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_OVERDUE_ALLOWANCE;
     if (allowance > 0) this.#setAllowance(nodeId, allowance - 1);
     return allowance > 0;
   }
@@ -76,7 +76,7 @@ export class CallTimes {
    * response times. Infinity until there are enough samples.
    */
   get lateMs(): number {
-    return Math.max(this.#lateMs.value, MIN_LATE_MS);
+    return Math.max(this.#lateTimeQuantile.value, MIN_LATE_MS);
   }
 
   /**
@@ -85,51 +85,52 @@ export class CallTimes {
    * percentile, so it barely moves even if a quarter of the workers hang.
    */
   get overdueMs(): number {
-    return Math.max(OVERDUE_FACTOR * this.#usualMs.value, MIN_OVERDUE_MS);
+    return Math.max(OVERDUE_FACTOR * this.#usualTimeQuantile.value, MIN_OVERDUE_MS);
   }
 
   /** The 75th percentile of the response times in milliseconds, or 0 before the first response. */
   get usualMs(): number {
-    return this.#usualMs.roughValue;
+    return this.#usualTimeQuantile.roughValue;
   }
 
   /**
    * Sets a worker's allowance of overdue calls. The map is cleared when it is full, because it
-   * keeps the entries of workers that have left. A worker without an entry has `BASE_ALLOWANCE`.
+   * keeps the entries of workers that have left. A worker without an entry has
+   * `BASE_OVERDUE_ALLOWANCE`.
    */
   #setAllowance(nodeId: string, allowance: number): void {
-    if (this.#overdueAllowances.size >= MAX_WORKERS) this.#overdueAllowances.clear();
+    if (this.#overdueAllowances.size >= MAX_TRACKED_WORKERS) this.#overdueAllowances.clear();
     this.#overdueAllowances.set(nodeId, allowance);
   }
 }
 
 /** A running estimate of a quantile: the value that `share` of all samples are below. */
 class Quantile {
-  readonly #share: number;
-  #value = 0;
-  #samples = 0;
+  readonly #quantileLevel: number;
+  #estimateMs = 0;
+  #sampleCount = 0;
 
   constructor(share: number) {
-    this.#share = share;
+    this.#quantileLevel = share;
   }
 
   /** The estimate, or Infinity while there are too few samples. */
   get value(): number {
-    return this.#samples < MIN_SAMPLES ? Number.POSITIVE_INFINITY : this.#value;
+    return this.#sampleCount < MIN_SAMPLES ? Number.POSITIVE_INFINITY : this.#estimateMs;
   }
 
   /** The estimate even if there are too few samples. */
   get roughValue(): number {
-    return this.#value;
+    return this.#estimateMs;
   }
 
   record(sample: number): void {
-    this.#samples++;
-    if (this.#samples === 1) this.#value = sample;
+    this.#sampleCount++;
+    if (this.#sampleCount === 1) this.#estimateMs = sample;
     // Step towards the sample. Upward and downward steps are weighted so that they cancel out when
     // `share` of the samples are below the estimate. The first samples take the largest steps.
-    const step = Math.max(1 / this.#samples, MIN_STEP) * Math.max(this.#value, MIN_MS);
-    this.#value += sample > this.#value ? this.#share * step : (this.#share - 1) * step;
+    const stepMs = Math.max(1 / this.#sampleCount, MIN_STEP_FRACTION) * Math.max(this.#estimateMs, MIN_STEP_BASE_MS);
+    this.#estimateMs += sample > this.#estimateMs ? this.#quantileLevel * stepMs : (this.#quantileLevel - 1) * stepMs;
   }
 }
 
@@ -138,8 +139,8 @@ class Quantile {
  * any other worker. Both values decay a little with each response.
  */
 class LongestTimes {
-  #nodeId = '';
-  #ms = 0;
+  #slowestNodeId = '';
+  #longestMs = 0;
   #otherWorkersMs = 0;
 
   /**
@@ -147,21 +148,22 @@ class LongestTimes {
    * not compared with itself.
    */
   msWithout(nodeId: string | undefined): number {
-    return nodeId === this.#nodeId ? this.#otherWorkersMs : this.#ms;
+    return nodeId === this.#slowestNodeId ? this.#otherWorkersMs : this.#longestMs;
   }
 
   record(nodeId: string, ms: number): void {
-    this.#ms *= LONGEST_TIME_DECAY;
+    this.#longestMs *= LONGEST_TIME_DECAY;
     this.#otherWorkersMs *= LONGEST_TIME_DECAY;
-    if (nodeId !== this.#nodeId) this.#otherWorkersMs = Math.max(this.#otherWorkersMs, Math.min(ms, this.#ms));
-    if (ms <= this.#ms) return;
-    this.#nodeId = nodeId;
-    this.#ms = ms;
+    if (nodeId !== this.#slowestNodeId)
+      this.#otherWorkersMs = Math.max(this.#otherWorkersMs, Math.min(ms, this.#longestMs));
+    if (ms <= this.#longestMs) return;
+    this.#slowestNodeId = nodeId;
+    this.#longestMs = ms;
   }
 }
 
-const MIN_STEP = 0.05;
-const MIN_MS = 0.1;
+const MIN_STEP_FRACTION = 0.05;
+const MIN_STEP_BASE_MS = 0.1;
 const MIN_SAMPLES = 20;
 const MIN_LATE_MS = 5;
 const OVERDUE_FACTOR = 4;
@@ -170,10 +172,10 @@ const HANGING_FACTOR = 2;
  * The factor by which each response shrinks the longest times. About 1,400 responses halve them.
  */
 const LONGEST_TIME_DECAY = 0.9995;
-const BASE_ALLOWANCE = 10;
+const BASE_OVERDUE_ALLOWANCE = 10;
 /**
  * The minimum age of an overdue call. A garbage collection or a lost packet can cause a shorter
  * delay even at a healthy worker.
  */
 const MIN_OVERDUE_MS = 100;
-const MAX_WORKERS = 10_000;
+const MAX_TRACKED_WORKERS = 10_000;

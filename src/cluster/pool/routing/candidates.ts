@@ -10,16 +10,16 @@ import { isServing, type LiveWorker, mayHaveService } from './worker.ts';
  */
 export class CandidatePools {
   readonly #workers: WorkerTable;
-  readonly #onFailure: OnFilterFailure;
-  readonly #byInput = new Map<string, CandidatePool>();
+  readonly #onFilterFailure: OnFilterFailure;
+  readonly #poolsByInput = new Map<string, CandidatePool>();
   /** Different ways to write a filter share a pool. */
-  readonly #byDescription = new Map<string, CandidatePool>();
-  readonly #byFunction = new WeakMap<object, CandidatePool>();
-  #groups = new Groups([]);
+  readonly #poolsByDescription = new Map<string, CandidatePool>();
+  readonly #poolsByFunction = new WeakMap<object, CandidatePool>();
+  #workerGroups = new Groups([]);
 
   constructor(workers: WorkerTable, onFailure: OnFilterFailure) {
     this.#workers = workers;
-    this.#onFailure = onFailure;
+    this.#onFilterFailure = onFailure;
   }
 
   /**
@@ -27,12 +27,12 @@ export class CandidatePools {
    * @throws RpcError `INVALID_ARGUMENT` for an invalid filter.
    */
   poolFor(input: TagFilterInput): CandidatePool {
-    return (typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input)).updated();
+    return (typeof input === 'function' ? this.#poolForFunction(input) : this.#poolForTagPairs(input)).updated();
   }
 
   /** Creates a pool for a filter without caching it, so that no other filter shares the pool. */
   create(filter: TagFilter): CandidatePool {
-    return new CandidatePool(filter, { workers: this.#workers, onFailure: this.#onFailure });
+    return new CandidatePool(filter, { workers: this.#workers, onFailure: this.#onFilterFailure });
   }
 
   /**
@@ -43,27 +43,27 @@ export class CandidatePools {
   groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
     pool.updated();
-    if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS)
-      this.#groups = new Groups(workers);
-    if (pool.groupedBy !== this.#groups) this.#groups.add(pool);
+    if (this.#workerGroups.workers !== workers || this.#workerGroups.size > MAX_REMEMBERED_FILTERS)
+      this.#workerGroups = new Groups(workers);
+    if (pool.groupedBy !== this.#workerGroups) this.#workerGroups.add(pool);
     return pool.group;
   }
 
-  #functionPool(input: TagFilterInput & object): CandidatePool {
-    const pool = this.#byFunction.get(input) ?? this.create(parseTagFilter(input));
-    this.#byFunction.set(input, pool);
+  #poolForFunction(input: TagFilterInput & object): CandidatePool {
+    const pool = this.#poolsByFunction.get(input) ?? this.create(parseTagFilter(input));
+    this.#poolsByFunction.set(input, pool);
     return pool;
   }
 
-  #pairsPool(input: TagFilterInput): CandidatePool {
+  #poolForTagPairs(input: TagFilterInput): CandidatePool {
     // Only string filters are cached by input. An object is parsed on every call, because the
     // application may have modified it.
-    const known = typeof input === 'string' ? this.#byInput.get(input) : undefined;
-    if (known) return known;
+    const cachedPool = typeof input === 'string' ? this.#poolsByInput.get(input) : undefined;
+    if (cachedPool) return cachedPool;
     const filter = parseTagFilter(input);
-    const pool = this.#byDescription.get(filter.description) ?? this.create(filter);
-    cachePool(this.#byDescription, filter.description, pool);
-    if (typeof input === 'string') cachePool(this.#byInput, input, pool);
+    const pool = this.#poolsByDescription.get(filter.description) ?? this.create(filter);
+    cachePool(this.#poolsByDescription, filter.description, pool);
+    if (typeof input === 'string') cachePool(this.#poolsByInput, input, pool);
     return pool;
   }
 }
@@ -98,14 +98,14 @@ export class CandidatePool {
    * The group of all pools with the same workers. Use {@link CandidatePools.groupOf} to read an
    * up-to-date value.
    */
-  group: WorkerGroup = { nodeIds: NO_IDS };
+  group: WorkerGroup = { nodeIds: NO_NODE_IDS };
   groupedBy: object | undefined;
   readonly #source: PoolSource;
   #workers: readonly LiveWorker[] = [];
-  #owners: readonly LiveWorker[] | undefined;
+  #ownerCandidates: readonly LiveWorker[] | undefined;
   #nodeIds: ReadonlySet<string> | undefined;
   #serviceWorkers: ServiceWorkers | undefined;
-  #byService: Map<string, CandidatePool> | undefined;
+  #poolsByService: Map<string, CandidatePool> | undefined;
 
   constructor(
     filter: TagFilter,
@@ -123,11 +123,11 @@ export class CandidatePool {
    * {@link mayHaveService}.
    */
   withService(service: string): CandidatePool {
-    this.#byService ??= new Map();
-    let pool = this.#byService.get(service);
+    this.#poolsByService ??= new Map();
+    let pool = this.#poolsByService.get(service);
     if (pool === undefined) {
       pool = new CandidatePool(this.filter, this.#source, { from: this, service });
-      cachePool(this.#byService, service, pool);
+      cachePool(this.#poolsByService, service, pool);
     }
     return pool.updated();
   }
@@ -143,12 +143,13 @@ export class CandidatePool {
    * no worker of the pool announces any.
    */
   get owners(): readonly LiveWorker[] {
-    if (this.#owners !== undefined) return this.#owners;
+    if (this.#ownerCandidates !== undefined) return this.#ownerCandidates;
     const { members } = this;
-    const announced = members.filter(({ services = [] }) => services.length > 0);
-    const counted = announced.length > 0 ? announced : members.filter(({ services }) => services === undefined);
-    this.#owners = counted.filter(({ tags }) => isServing(tags, this.service ?? ''));
-    return this.#owners;
+    const workersWithServices = members.filter(({ services = [] }) => services.length > 0);
+    const eligibleWorkers =
+      workersWithServices.length > 0 ? workersWithServices : members.filter(({ services }) => services === undefined);
+    this.#ownerCandidates = eligibleWorkers.filter(({ tags }) => isServing(tags, this.service ?? ''));
+    return this.#ownerCandidates;
   }
 
   /**
@@ -170,19 +171,19 @@ export class CandidatePool {
   updated(): this {
     const { ordered, excludedLocalId } = this.#source.workers;
     if (ordered === this.#workers) return this;
-    this.matching = this.#match(ordered);
-    const local = this.matching.find(({ nodeId }) => nodeId === excludedLocalId);
-    this.excludedLocal = this.service !== undefined && local?.services?.length === 0 ? undefined : local;
-    this.healthy = this.matching.filter((worker) => worker.health === 'healthy' && worker !== local);
-    this.suspect = this.matching.filter((worker) => worker.health === 'suspect' && worker !== local);
-    this.#owners = undefined;
+    this.matching = this.#matchingWorkers(ordered);
+    const localWorker = this.matching.find(({ nodeId }) => nodeId === excludedLocalId);
+    this.excludedLocal = this.service !== undefined && localWorker?.services?.length === 0 ? undefined : localWorker;
+    this.healthy = this.matching.filter((worker) => worker.health === 'healthy' && worker !== localWorker);
+    this.suspect = this.matching.filter((worker) => worker.health === 'suspect' && worker !== localWorker);
+    this.#ownerCandidates = undefined;
     this.#nodeIds = undefined;
     this.#serviceWorkers = undefined;
     this.#workers = ordered;
     return this;
   }
 
-  #match(workers: readonly LiveWorker[]): readonly LiveWorker[] {
+  #matchingWorkers(workers: readonly LiveWorker[]): readonly LiveWorker[] {
     const { service } = this;
     if (service !== undefined) {
       this.failure = this.withoutService.updated().failure;
@@ -210,7 +211,7 @@ export interface WorkerGroup {
   nodeIds: ReadonlySet<string>;
 }
 
-const NO_IDS: ReadonlySet<string> = new Set();
+const NO_NODE_IDS: ReadonlySet<string> = new Set();
 
 /**
  * Assigns pools with the same workers to the same group. An instance is valid for one version of
@@ -219,26 +220,26 @@ const NO_IDS: ReadonlySet<string> = new Set();
 class Groups {
   readonly workers: readonly LiveWorker[];
   readonly #byNodeIds = new Map<string, WorkerGroup>();
-  readonly #inUse = new Set<object>();
+  readonly #groupsInUse = new Set<object>();
 
   constructor(workers: readonly LiveWorker[]) {
     this.workers = workers;
   }
 
   get size(): number {
-    return this.#inUse.size;
+    return this.#groupsInUse.size;
   }
 
   add(pool: CandidatePool): void {
     const nodeIds = [...pool.healthy, ...pool.suspect].map(({ nodeId }) => nodeId);
     const key = JSON.stringify(nodeIds);
-    const known = this.#byNodeIds.get(key);
-    pool.group = known ?? (this.#inUse.has(pool.group) ? { nodeIds: NO_IDS } : pool.group);
+    const existingGroup = this.#byNodeIds.get(key);
+    pool.group = existingGroup ?? (this.#groupsInUse.has(pool.group) ? { nodeIds: NO_NODE_IDS } : pool.group);
     pool.groupedBy = this;
-    if (known !== undefined) return;
+    if (existingGroup !== undefined) return;
     pool.group.nodeIds = new Set(nodeIds);
     this.#byNodeIds.set(key, pool.group);
-    this.#inUse.add(pool.group);
+    this.#groupsInUse.add(pool.group);
   }
 }
 
@@ -282,8 +283,8 @@ const MAX_REMEMBERED_FILTERS = 1000;
 
 /** Stores the workers, both indexed by node id and sorted by node id. */
 export class WorkerTable {
-  readonly #byId = new Map<string, LiveWorker>();
-  #ordered: readonly LiveWorker[] = [];
+  readonly #workersById = new Map<string, LiveWorker>();
+  #orderedWorkers: readonly LiveWorker[] = [];
   /**
    * The id of the local node if `includeLocal` is not set. The local node then gets only calls that
    * are addressed to it, by node id or by a key that it owns.
@@ -299,33 +300,41 @@ export class WorkerTable {
    * detect changes by comparing references.
    */
   get ordered(): readonly LiveWorker[] {
-    return this.#ordered;
+    return this.#orderedWorkers;
   }
 
   /** The workers of `ordered`, without the local node unless `includeLocal` is set. */
   get listed(): readonly LiveWorker[] {
-    return this.size === this.#ordered.length
-      ? this.#ordered
-      : this.#ordered.filter(({ nodeId }) => nodeId !== this.excludedLocalId);
+    return this.size === this.#orderedWorkers.length
+      ? this.#orderedWorkers
+      : this.#orderedWorkers.filter(({ nodeId }) => nodeId !== this.excludedLocalId);
   }
 
   /** The number of workers in `listed`. */
   get size(): number {
-    return this.#ordered.length - (this.excludedLocalId !== undefined && this.#byId.has(this.excludedLocalId) ? 1 : 0);
+    return (
+      this.#orderedWorkers.length -
+      (this.excludedLocalId !== undefined && this.#workersById.has(this.excludedLocalId) ? 1 : 0)
+    );
   }
 
   get(nodeId: string): LiveWorker | undefined {
-    return this.#byId.get(nodeId);
+    return this.#workersById.get(nodeId);
   }
 
   /** Adds a worker, or replaces the one with its id. */
   put(worker: LiveWorker): void {
-    const replaced = this.#byId.has(worker.nodeId) ? 1 : 0;
-    this.#ordered = this.#ordered.toSpliced(firstAfter(this.#ordered, worker.nodeId) - replaced, replaced, worker);
-    this.#byId.set(worker.nodeId, worker);
+    const replacedCount = this.#workersById.has(worker.nodeId) ? 1 : 0;
+    this.#orderedWorkers = this.#orderedWorkers.toSpliced(
+      firstAfter(this.#orderedWorkers, worker.nodeId) - replacedCount,
+      replacedCount,
+      worker,
+    );
+    this.#workersById.set(worker.nodeId, worker);
   }
 
   delete(nodeId: string): void {
-    if (this.#byId.delete(nodeId)) this.#ordered = this.#ordered.toSpliced(firstAfter(this.#ordered, nodeId) - 1, 1);
+    if (this.#workersById.delete(nodeId))
+      this.#orderedWorkers = this.#orderedWorkers.toSpliced(firstAfter(this.#orderedWorkers, nodeId) - 1, 1);
   }
 }

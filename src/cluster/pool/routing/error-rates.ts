@@ -14,25 +14,25 @@ export class ErrorRates {
    * The error rate as a moving average from 0 to 1, by node id. Only workers with recent errors
    * have an entry.
    */
-  readonly #rates = new Map<string, number>();
+  readonly #errorRates = new Map<string, number>();
   /**
-   * For each worker whose error rate is above {@link MARGIN}, the number of upcoming choices in
-   * which the worker is skipped.
+   * For each worker whose error rate is above {@link ERROR_RATE_MARGIN}, the number of upcoming
+   * choices in which the worker is skipped.
    */
   readonly #skipsLeft = new Map<string, number>();
 
   record(nodeId: string, hasFailed: boolean): void {
-    if (!hasFailed && this.#rates.size === 0) return;
-    const rate = (1 - CALL_WEIGHT) * this.#rateOf(nodeId) + (hasFailed ? CALL_WEIGHT : 0);
-    if (rate < MIN_TRACKED_RATE) return this.forget(nodeId);
-    this.#rates.set(nodeId, rate);
-    if (rate <= MARGIN) this.#skipsLeft.delete(nodeId);
+    if (!hasFailed && this.#errorRates.size === 0) return;
+    const errorRate = (1 - LATEST_CALL_WEIGHT) * this.#errorRateOf(nodeId) + (hasFailed ? LATEST_CALL_WEIGHT : 0);
+    if (errorRate < MIN_TRACKED_RATE) return this.forget(nodeId);
+    this.#errorRates.set(nodeId, errorRate);
+    if (errorRate <= ERROR_RATE_MARGIN) this.#skipsLeft.delete(nodeId);
     else if (!this.#skipsLeft.has(nodeId)) this.#skipsLeft.set(nodeId, 0);
   }
 
   /** Discards a worker's error rate, because the worker is gone, has restarted or has recovered. */
   forget(nodeId: string): void {
-    this.#rates.delete(nodeId);
+    this.#errorRates.delete(nodeId);
     this.#skipsLeft.delete(nodeId);
   }
 
@@ -46,10 +46,14 @@ export class ErrorRates {
    * that have already had their one call in this round.
    */
   choose<T extends Candidate>(candidates: readonly T[], pick: (candidates: readonly T[]) => T): T {
-    const limit = MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#rateOf(nodeId)), 1);
-    const chosen = pick(candidates.filter(({ nodeId }) => this.#rateOf(nodeId) <= limit || !this.#trySkip(nodeId)));
-    if (this.#rateOf(chosen.nodeId) > limit) this.#skipsLeft.set(chosen.nodeId, candidates.length - 1);
-    return chosen;
+    const maxErrorRate =
+      ERROR_RATE_MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#errorRateOf(nodeId)), 1);
+    const chosenWorker = pick(
+      candidates.filter(({ nodeId }) => this.#errorRateOf(nodeId) <= maxErrorRate || !this.#trySkip(nodeId)),
+    );
+    if (this.#errorRateOf(chosenWorker.nodeId) > maxErrorRate)
+      this.#skipsLeft.set(chosenWorker.nodeId, candidates.length - 1);
+    return chosenWorker;
   }
 
   #trySkip(nodeId: string): boolean {
@@ -58,16 +62,19 @@ export class ErrorRates {
     return skipsLeft > 0;
   }
 
-  #rateOf(nodeId: string): number {
-    return this.#rates.get(nodeId) ?? 0;
+  #errorRateOf(nodeId: string): number {
+    return this.#errorRates.get(nodeId) ?? 0;
   }
 }
 
-/** The weight of each call in the moving average. Five errors in a row exceed {@link MARGIN}. */
-const CALL_WEIGHT = 0.1;
+/**
+ * The weight of each call in the moving average. Five errors in a row exceed
+ * {@link ERROR_RATE_MARGIN}.
+ */
+const LATEST_CALL_WEIGHT = 0.1;
 /**
  * How far a worker's error rate may exceed the lowest rate before the worker is throttled. Random
  * variation alone rarely causes such a difference.
  */
-const MARGIN = 0.4;
+const ERROR_RATE_MARGIN = 0.4;
 const MIN_TRACKED_RATE = 0.01;

@@ -31,21 +31,21 @@ export interface QueueItem {
  */
 export class FairQueue<T extends QueueItem & Linked<T>> {
   /** One level for each priority that has waiting items, the highest priority first. */
-  readonly #levels: PriorityLevel<T>[] = [];
+  readonly #priorityLevels: PriorityLevel<T>[] = [];
   /**
    * The level that most recently became empty, kept so that its learned limit is not lost. When
    * many callers share the workers, each caller's queue is often empty even during an overload.
    */
   #lastEmptiedLevel: PriorityLevel<T> | undefined;
-  #size = 0;
+  #itemCount = 0;
 
   get size(): number {
-    return this.#size;
+    return this.#itemCount;
   }
 
   /** The highest priority among the waiting items. */
   get priority(): number | undefined {
-    return this.#levels[0]?.priority;
+    return this.#priorityLevels[0]?.priority;
   }
 
   /** The lowest priority of an item that can be shed. */
@@ -55,16 +55,16 @@ export class FairQueue<T extends QueueItem & Linked<T>> {
 
   add(item: T): void {
     const { priority } = item;
-    const index = this.#indexOf(priority);
-    if (this.#levels[index]?.priority !== priority)
-      this.#levels.splice(index, 0, this.#levelOf(priority) ?? new PriorityLevel(priority));
-    this.#levels[index]?.add(item);
-    this.#size++;
+    const index = this.#levelIndexOf(priority);
+    if (this.#priorityLevels[index]?.priority !== priority)
+      this.#priorityLevels.splice(index, 0, this.#levelOf(priority) ?? new PriorityLevel(priority));
+    this.#priorityLevels[index]?.add(item);
+    this.#itemCount++;
   }
 
   /** Returns the item that should be served next, without removing it. */
   peek(now: number): T | undefined {
-    return this.#levels[0]?.peek(now);
+    return this.#priorityLevels[0]?.peek(now);
   }
 
   /**
@@ -80,27 +80,27 @@ export class FairQueue<T extends QueueItem & Linked<T>> {
    * search visits the tenants in round-robin order, and each tenant's items in serving order.
    */
   findNext(matches: (item: T) => boolean, count: number): T | undefined {
-    let left = count;
-    for (const item of this.#levels[0]?.upcoming() ?? []) {
+    let itemsLeft = count;
+    for (const item of this.#priorityLevels[0]?.upcoming() ?? []) {
       if (matches(item)) return item;
-      if (--left === 0) break;
+      if (--itemsLeft === 0) break;
     }
     return undefined;
   }
 
   /** Removes an item that is being served, and moves its tenant to the end of the round-robin. */
   take(item: T): void {
-    this.#levels[this.#indexOf(item.priority)]?.recordDequeue(item.tenant);
+    this.#priorityLevels[this.#levelIndexOf(item.priority)]?.recordDequeue(item.tenant);
     this.remove(item);
   }
 
   /** Removes an item without counting it as served. The item must be in the queue. */
   remove(item: T): void {
-    const index = this.#indexOf(item.priority);
-    const level = this.#levels[index] as PriorityLevel<T>;
+    const index = this.#levelIndexOf(item.priority);
+    const level = this.#priorityLevels[index] as PriorityLevel<T>;
     level.remove(item);
-    if (level.tenantQueues.size === 0) [this.#lastEmptiedLevel] = this.#levels.splice(index, 1);
-    this.#size--;
+    if (level.tenantQueues.size === 0) [this.#lastEmptiedLevel] = this.#priorityLevels.splice(index, 1);
+    this.#itemCount--;
   }
 
   /** Records that the caller of an item has given up, while the item waited or soon afterwards. */
@@ -120,23 +120,23 @@ export class FairQueue<T extends QueueItem & Linked<T>> {
    * Returns all items, grouped by priority and tenant, with each tenant's items in serving order.
    */
   toArray(): T[] {
-    return this.#levels.flatMap((level) =>
+    return this.#priorityLevels.flatMap((level) =>
       [...level.tenantQueues.values()].flatMap((queue) => [...queue.items('all')]),
     );
   }
 
   get #lowestSheddableLevel(): PriorityLevel<T> | undefined {
-    return this.#levels.findLast(({ sheddableCount }) => sheddableCount > 0);
+    return this.#priorityLevels.findLast(({ sheddableCount }) => sheddableCount > 0);
   }
 
   #levelOf(priority: number): PriorityLevel<T> | undefined {
-    return [this.#levels[this.#indexOf(priority)], this.#lastEmptiedLevel].find(
+    return [this.#priorityLevels[this.#levelIndexOf(priority)], this.#lastEmptiedLevel].find(
       (level) => level?.priority === priority,
     );
   }
 
-  #indexOf(priority: number): number {
-    return partitionPoint(this.#levels, (level) => level.priority > priority);
+  #levelIndexOf(priority: number): number {
+    return partitionPoint(this.#priorityLevels, (level) => level.priority > priority);
   }
 }
 
@@ -150,15 +150,18 @@ class PriorityLevel<T extends QueueItem & Linked<T>> {
   readonly limit = new LearnedLimit();
   /** The number of items that are not requeued, and so can be shed. */
   sheddableCount = 0;
-  /** The queue of each tenant that has items. Each is in either `#rotation` or `#passedOver`. */
+  /**
+   * The queue of each tenant that has items. Each is in either `#tenantRotation` or
+   * `#passedOverQueues`.
+   */
   readonly tenantQueues = new Map<string, TenantQueue<T>>();
   /** The tenants' queues in round-robin order. */
-  readonly #rotation = new LinkedList<TenantQueue<T>>();
+  readonly #tenantRotation = new LinkedList<TenantQueue<T>>();
   /**
    * The tenants' queues whose items have all been passed over. They are kept apart so that `peek`
    * does not have to scan them again.
    */
-  readonly #passedOver = new LinkedList<TenantQueue<T>>();
+  readonly #passedOverQueues = new LinkedList<TenantQueue<T>>();
 
   constructor(priority: number) {
     this.priority = priority;
@@ -167,7 +170,7 @@ class PriorityLevel<T extends QueueItem & Linked<T>> {
   add(item: T): void {
     const queue = this.tenantQueues.get(item.tenant) ?? new TenantQueue<T>();
     this.tenantQueues.set(item.tenant, queue);
-    if (queue.list !== this.#rotation) moveToEnd(queue, this.#rotation);
+    if (queue.list !== this.#tenantRotation) moveToEnd(queue, this.#tenantRotation);
     queue.add(item);
     this.limit.recordArrival(item.startedAt);
     if (!item.isRequeued) this.sheddableCount++;
@@ -176,27 +179,27 @@ class PriorityLevel<T extends QueueItem & Linked<T>> {
   peek(now: number): T | undefined {
     // First check the tenant that was passed over earliest. Its oldest item becomes eligible again
     // after a while, and must not starve.
-    const overdue = this.#passedOver.first?.peek(now, this.limit);
-    if (overdue) return overdue;
-    for (let queue = this.#rotation.first; queue; queue = this.#rotation.first) {
+    const overdueItem = this.#passedOverQueues.first?.peek(now, this.limit);
+    if (overdueItem) return overdueItem;
+    for (let queue = this.#tenantRotation.first; queue; queue = this.#tenantRotation.first) {
       const item = queue.peek(now, this.limit);
       if (item) return item;
-      moveToEnd(queue, this.#passedOver);
+      moveToEnd(queue, this.#passedOverQueues);
     }
     // Every item has waited too long. Serve the newest item of the tenant that was passed over
     // last, because that item has the most time left before its caller gives up.
-    return this.#passedOver.last?.newest;
+    return this.#passedOverQueues.last?.newest;
   }
 
   *upcoming(): Generator<T> {
-    for (let queue = this.#rotation.first; queue; queue = queue.next) yield* queue.items('upcoming');
+    for (let queue = this.#tenantRotation.first; queue; queue = queue.next) yield* queue.items('upcoming');
   }
 
   recordDequeue(tenant: string): void {
     const queue = this.tenantQueues.get(tenant) as TenantQueue<T>;
     this.limit.recordDequeue();
     queue.limit.recordDequeue();
-    moveToEnd(queue, this.#rotation);
+    moveToEnd(queue, this.#tenantRotation);
   }
 
   recordLoss(item: QueueItem & Wait, now: number): void {
@@ -224,11 +227,12 @@ class PriorityLevel<T extends QueueItem & Linked<T>> {
    * in a tie. This scans all tenants, unless each has exactly one item.
    */
   newestOfLargest(tenant: string): T | undefined {
-    let largest = this.tenantQueues.get(tenant);
-    if (largest?.sheddableCount === 1 && this.sheddableCount === this.tenantQueues.size) return largest.newest;
+    let largestQueue = this.tenantQueues.get(tenant);
+    if (largestQueue?.sheddableCount === 1 && this.sheddableCount === this.tenantQueues.size)
+      return largestQueue.newest;
     for (const queue of this.tenantQueues.values())
-      if (queue.sheddableCount > (largest?.sheddableCount ?? 0)) largest = queue;
-    return largest?.newest;
+      if (queue.sheddableCount > (largestQueue?.sheddableCount ?? 0)) largestQueue = queue;
+    return largestQueue?.newest;
   }
 }
 
@@ -241,26 +245,26 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
   previous: TenantQueue<T> | undefined = undefined;
   next: TenantQueue<T> | undefined = undefined;
   /** The requeued items, sorted so that the oldest is last. */
-  readonly #requeued: T[] = [];
+  readonly #requeuedItems: T[] = [];
   readonly #newItems = new LinkedList<T>();
   /** The first item of `#new` that has not been passed over. The cursor only moves forward. */
-  #cursor: T | undefined;
+  #nextNewItem: T | undefined;
 
   /**
    * The item that arrived last. A requeued item is returned only if the tenant has no other items.
    */
   get newest(): T | undefined {
-    return this.#newItems.last ?? this.#requeued[0];
+    return this.#newItems.last ?? this.#requeuedItems[0];
   }
 
   add(item: T): void {
     this.limit.recordArrival(item.startedAt);
     if (item.isRequeued) {
-      const index = partitionPoint(this.#requeued, ({ startedAt }) => startedAt > item.startedAt);
-      this.#requeued.splice(index, 0, item);
+      const index = partitionPoint(this.#requeuedItems, ({ startedAt }) => startedAt > item.startedAt);
+      this.#requeuedItems.splice(index, 0, item);
     } else {
       this.#newItems.push(item);
-      this.#cursor ??= item;
+      this.#nextNewItem ??= item;
       this.sheddableCount++;
     }
   }
@@ -275,13 +279,13 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
     // Check the oldest items first. An item is eligible while its age is within the limits, and
     // becomes eligible again when it is so old that it would otherwise starve.
     for (const item of [
-      this.#requeued.at(-1),
-      this.#requeued[partitionPoint(this.#requeued, isEligible) - 1],
+      this.#requeuedItems.at(-1),
+      this.#requeuedItems[partitionPoint(this.#requeuedItems, isEligible) - 1],
       this.#newItems.first,
     ])
       if (item && isEligible(item)) return item;
-    while (this.#cursor && !isEligible(this.#cursor)) this.#cursor = this.#cursor.next;
-    return this.#cursor;
+    while (this.#nextNewItem && !isEligible(this.#nextNewItem)) this.#nextNewItem = this.#nextNewItem.next;
+    return this.#nextNewItem;
   }
 
   /**
@@ -289,14 +293,14 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
    * items that have been passed over are omitted.
    */
   *items(which: 'all' | 'upcoming'): Generator<T> {
-    for (let index = this.#requeued.length - 1; index >= 0; index--) yield this.#requeued[index] as T;
-    for (let item = which === 'all' ? this.#newItems.first : this.#cursor; item; item = item.next) yield item;
+    for (let index = this.#requeuedItems.length - 1; index >= 0; index--) yield this.#requeuedItems[index] as T;
+    for (let item = which === 'all' ? this.#newItems.first : this.#nextNewItem; item; item = item.next) yield item;
   }
 
   remove(item: T): void {
-    if (item.isRequeued) this.#requeued.splice(this.#requeued.lastIndexOf(item), 1);
+    if (item.isRequeued) this.#requeuedItems.splice(this.#requeuedItems.lastIndexOf(item), 1);
     else {
-      if (item === this.#cursor) this.#cursor = item.next;
+      if (item === this.#nextNewItem) this.#nextNewItem = item.next;
       this.#newItems.remove(item);
       this.sheddableCount--;
     }

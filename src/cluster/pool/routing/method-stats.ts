@@ -19,30 +19,30 @@ export class MethodStats {
    * to have a newer definition of the method.
    */
   readonly newerWorkers: Set<string> = new Set();
-  readonly #shared: SharedHealth;
-  readonly #health: WorkerHealth;
+  readonly #sharedHealth: SharedHealth;
+  readonly #methodHealth: WorkerHealth;
   /**
    * For each worker that lacks this method, by node id, the time until which it gets no calls of
    * the method. This happens during a rolling upgrade that adds the method.
    */
   readonly #missingUntil = new Map<string, number>();
   /** The workers that lacked this method when they were last called. */
-  readonly #lacking = new Set<string>();
-  readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
-  readonly #times = new WeakMap<WorkerGroup, CallTimes>();
+  readonly #workersLackingMethod = new Set<string>();
+  readonly #peersByGroup = new WeakMap<WorkerGroup, NodeIds>();
+  readonly #callTimesByGroup = new WeakMap<WorkerGroup, CallTimes>();
   /** The workers whose last call got a response, but only after it was overdue. */
-  readonly #slow = new Set<string>();
+  readonly #slowWorkers = new Set<string>();
   #wasEverAccepted = false;
   #hasOtherDefinition = false;
   #nextProbeAt = 0;
   /** For each affinity key whose calls are failing, the time of the first failure. */
   readonly #failingKeys = new Map<string, number>();
   /** When a call last succeeded at a worker, by node id. */
-  readonly #succeededAt = new Map<string, number>();
+  readonly #lastSuccessTimes = new Map<string, number>();
 
   constructor(shared: SharedHealth, health: WorkerHealth) {
-    this.#shared = shared;
-    this.#health = health;
+    this.#sharedHealth = shared;
+    this.#methodHealth = health;
   }
 
   /**
@@ -50,12 +50,12 @@ export class MethodStats {
    * calls of this method only if no other worker can take them.
    */
   ejected(now: number): readonly NodeIds[] {
-    return listSets(this.#shared.health.ejected(now), this.#health.ejected(now));
+    return listSets(this.#sharedHealth.health.ejected(now), this.#methodHealth.ejected(now));
   }
 
   /** Returns the workers that are healthy but have asked for a pause that ends by `until`. */
   paused(now: number, until: number): readonly string[] {
-    return this.#health.paused(now, until).filter((nodeId) => !this.isOutlier(nodeId, now));
+    return this.#methodHealth.paused(now, until).filter((nodeId) => !this.isOutlier(nodeId, now));
   }
 
   /**
@@ -63,12 +63,12 @@ export class MethodStats {
    * {@link WorkerHealth.failing}.
    */
   failing(now: number, ignoresSlow: boolean): readonly NodeIds[] {
-    return [this.#shared.health.failing(now, ignoresSlow), this.#health.failing(now, ignoresSlow)];
+    return [this.#sharedHealth.health.failing(now, ignoresSlow), this.#methodHealth.failing(now, ignoresSlow)];
   }
 
   isEjected(nodeId: string, now: number): boolean {
-    const ejected = this.ejected(now);
-    return ejected.length > 0 && ejected.some((nodeIds) => nodeIds.has(nodeId));
+    const ejectedWorkers = this.ejected(now);
+    return ejectedWorkers.length > 0 && ejectedWorkers.some((nodeIds) => nodeIds.has(nodeId));
   }
 
   /**
@@ -76,12 +76,12 @@ export class MethodStats {
    * are healthy.
    */
   isOutlier(nodeId: string, now: number): boolean {
-    return this.#health.isOutlier(nodeId, now) || this.#shared.health.isOutlier(nodeId, now);
+    return this.#methodHealth.isOutlier(nodeId, now) || this.#sharedHealth.health.isOutlier(nodeId, now);
   }
 
   /** Returns the workers that are ejected or paused by this method's own circuit breaker. */
   ejectedForMethod(now: number): ReadonlySet<string> {
-    return this.#health.ejected(now);
+    return this.#methodHealth.ejected(now);
   }
 
   /**
@@ -89,7 +89,7 @@ export class MethodStats {
    * {@link WorkerHealth.ejectedOrHalfOpen}.
    */
   ejectedOrHalfOpen(now: number): readonly string[] {
-    return [...this.#shared.health.ejectedOrHalfOpen(now), ...this.#health.ejectedOrHalfOpen(now)];
+    return [...this.#sharedHealth.health.ejectedOrHalfOpen(now), ...this.#methodHealth.ejectedOrHalfOpen(now)];
   }
 
   /**
@@ -105,31 +105,32 @@ export class MethodStats {
    * a probe, and the worker is excluded again until it accepts the call.
    */
   begin(nodeId: string, now: number): void {
-    if (this.#lacking.size > 0 && this.#lacking.has(nodeId)) this.#missingUntil.set(nodeId, now + MISSING_MS);
-    this.#shared.health.begin(nodeId, now);
-    this.#health.begin(nodeId, now);
+    if (this.#workersLackingMethod.size > 0 && this.#workersLackingMethod.has(nodeId))
+      this.#missingUntil.set(nodeId, now + MISSING_METHOD_TTL_MS);
+    this.#sharedHealth.health.begin(nodeId, now);
+    this.#methodHealth.begin(nodeId, now);
   }
 
   /**
    * Records the first item of a stream in both circuit breakers. See {@link WorkerHealth.streamed}.
    */
   streamed(nodeId: string, startedAt: number, now: number): void {
-    this.#shared.health.streamed(nodeId, startedAt, now);
-    this.#health.streamed(nodeId, startedAt, now);
+    this.#sharedHealth.health.streamed(nodeId, startedAt, now);
+    this.#methodHealth.streamed(nodeId, startedAt, now);
   }
 
   /** Records a successful call in both the method's circuit breaker and the shared one. */
   succeeded(nodeId: string, startedAt: number, now: number): void {
-    this.#shared.health.succeeded(nodeId, startedAt, now);
-    this.#health.succeeded(nodeId, startedAt, now);
+    this.#sharedHealth.health.succeeded(nodeId, startedAt, now);
+    this.#methodHealth.succeeded(nodeId, startedAt, now);
   }
 
   /**
    * Restores trust in the worker in both circuit breakers. See {@link WorkerHealth.restoreTrust}.
    */
   restoreTrust(nodeId: string, now: number): void {
-    this.#shared.health.restoreTrust(nodeId, now);
-    this.#health.restoreTrust(nodeId, now);
+    this.#sharedHealth.health.restoreTrust(nodeId, now);
+    this.#methodHealth.restoreTrust(nodeId, now);
   }
 
   get hasFailingKeys(): boolean {
@@ -142,7 +143,7 @@ export class MethodStats {
    */
   recordKeySuccess(nodeId: string, key: string | undefined, now: number): void {
     if (key !== undefined) this.#failingKeys.delete(key);
-    this.#succeededAt.set(nodeId, now);
+    this.#lastSuccessTimes.set(nodeId, now);
   }
 
   /**
@@ -152,9 +153,9 @@ export class MethodStats {
    * ejected.
    */
   blameKey(nodeId: string, key: string, now: number): boolean {
-    const since = this.#failingKeys.get(key) ?? now;
-    keepRecent(this.#failingKeys, { key, value: since, limit: MAX_FAILING_KEYS });
-    return (this.#succeededAt.get(nodeId) ?? since) > since;
+    const failingSince = this.#failingKeys.get(key) ?? now;
+    keepRecent(this.#failingKeys, { key, value: failingSince, limit: MAX_FAILING_KEYS });
+    return (this.#lastSuccessTimes.get(nodeId) ?? failingSince) > failingSince;
   }
 
   /**
@@ -162,9 +163,9 @@ export class MethodStats {
    * one.
    */
   failed(nodeId: string, call: FailedCall, now: number): void {
-    const { health, lastFailedMethod } = this.#shared;
-    if (this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
-    this.#health.failed(nodeId, call, now);
+    const { health, lastFailedMethod } = this.#sharedHealth;
+    if (this.#workersLackingMethod.delete(nodeId)) this.#missingUntil.delete(nodeId);
+    this.#methodHealth.failed(nodeId, call, now);
     // Repeated failures of the same method say nothing about the worker's other methods, so only
     // the first of them counts in the shared circuit breaker.
     if (lastFailedMethod.get(nodeId) === this) return health.endedInconclusively(nodeId, now);
@@ -174,8 +175,8 @@ export class MethodStats {
 
   /** Records a timeout in both circuit breakers. See {@link WorkerHealth.timedOut}. */
   timedOut(now: number): void {
-    this.#shared.health.timedOut(now);
-    this.#health.timedOut(now);
+    this.#sharedHealth.health.timedOut(now);
+    this.#methodHealth.timedOut(now);
   }
 
   /**
@@ -183,24 +184,24 @@ export class MethodStats {
    * healthy.
    */
   endedInconclusively(nodeId: string, now: number): void {
-    this.#shared.health.endedInconclusively(nodeId, now);
-    this.#health.endedInconclusively(nodeId, now);
+    this.#sharedHealth.health.endedInconclusively(nodeId, now);
+    this.#methodHealth.endedInconclusively(nodeId, now);
   }
 
   /** Records that the worker has asked not to get calls of this method before `until`. */
   pauseUntil(nodeId: string, until: number): void {
-    this.#health.pauseUntil(nodeId, until);
+    this.#methodHealth.pauseUntil(nodeId, until);
   }
 
   /**
    * Discards everything known about a worker, because it is gone, has restarted or has recovered.
    */
   forget(nodeId: string): void {
-    this.#health.forget(nodeId);
+    this.#methodHealth.forget(nodeId);
     this.errorRates.forget(nodeId);
     this.newerWorkers.delete(nodeId);
-    this.#slow.delete(nodeId);
-    this.#succeededAt.delete(nodeId);
+    this.#slowWorkers.delete(nodeId);
+    this.#lastSuccessTimes.delete(nodeId);
     this.forgetMissing(nodeId);
   }
 
@@ -208,7 +209,7 @@ export class MethodStats {
    * Forgets that the worker lacked this method, because the worker may have registered it since.
    */
   forgetMissing(nodeId: string): void {
-    this.#lacking.delete(nodeId);
+    this.#workersLackingMethod.delete(nodeId);
     this.#missingUntil.delete(nodeId);
   }
 
@@ -217,28 +218,29 @@ export class MethodStats {
    * that follows later changes.
    */
   peersIn(group: WorkerGroup): NodeIds {
-    const lacking = this.#lacking;
-    const peers = this.#peers.get(group) ?? {
+    const workersLackingMethod = this.#workersLackingMethod;
+    const peers = this.#peersByGroup.get(group) ?? {
       get size() {
-        return group.nodeIds.size - [...lacking].filter((nodeId) => group.nodeIds.has(nodeId)).length;
+        return group.nodeIds.size - [...workersLackingMethod].filter((nodeId) => group.nodeIds.has(nodeId)).length;
       },
-      has: (nodeId) => group.nodeIds.has(nodeId) && !lacking.has(nodeId),
+      has: (nodeId) => group.nodeIds.has(nodeId) && !workersLackingMethod.has(nodeId),
     };
-    this.#peers.set(group, peers);
+    this.#peersByGroup.set(group, peers);
     return peers;
   }
 
   /** Records that a worker does not have the method, or has an incompatible definition of it. */
   recordMissing(nodeId: string, now: number, hasOtherDefinition = false): void {
     this.#hasOtherDefinition = hasOtherDefinition;
-    this.#missingUntil.set(nodeId, now + MISSING_MS);
-    this.#lacking.add(nodeId);
+    this.#missingUntil.set(nodeId, now + MISSING_METHOD_TTL_MS);
+    this.#workersLackingMethod.add(nodeId);
   }
 
   /** Records that a worker has accepted a call, which proves that the worker has the method. */
   recordAccepted(nodeId: string): void {
     this.#wasEverAccepted = true;
-    if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
+    if (this.#workersLackingMethod.size > 0 && this.#workersLackingMethod.delete(nodeId))
+      this.#missingUntil.delete(nodeId);
   }
 
   /**
@@ -270,7 +272,7 @@ export class MethodStats {
    * includes the workers that are due to be probed again.
    */
   get lacking(): NodeIds {
-    return this.#lacking;
+    return this.#workersLackingMethod;
   }
 
   /**
@@ -279,7 +281,7 @@ export class MethodStats {
    */
   missing(now: number): NodeIds {
     if (this.#missingUntil.size === 0) return this.#missingUntil;
-    for (const [nodeId, until] of this.#missingUntil) if (until <= now) this.#missingUntil.delete(nodeId);
+    for (const [nodeId, missingUntil] of this.#missingUntil) if (missingUntil <= now) this.#missingUntil.delete(nodeId);
     return this.#missingUntil;
   }
 
@@ -289,23 +291,23 @@ export class MethodStats {
    * small model at others.
    */
   timesIn(group: WorkerGroup): CallTimes {
-    let times = this.#times.get(group);
-    if (times === undefined) {
-      times = new CallTimes();
-      this.#times.set(group, times);
+    let callTimes = this.#callTimesByGroup.get(group);
+    if (callTimes === undefined) {
+      callTimes = new CallTimes();
+      this.#callTimesByGroup.set(group, callTimes);
     }
-    return times;
+    return callTimes;
   }
 
   /** Records whether the call that has just ended at a worker got an overdue response. */
   recordSlow(nodeId: string, isSlow: boolean): void {
-    if (isSlow) this.#slow.add(nodeId);
-    else if (this.#slow.size > 0) this.#slow.delete(nodeId);
+    if (isSlow) this.#slowWorkers.add(nodeId);
+    else if (this.#slowWorkers.size > 0) this.#slowWorkers.delete(nodeId);
   }
 
   /** The workers that do respond, but whose last response took far longer than usual. */
   get slow(): NodeIds {
-    return this.#slow;
+    return this.#slowWorkers;
   }
 }
 
@@ -315,9 +317,9 @@ export class MethodStatsTable {
    * The statistics by fingerprint and then by method name. Two definitions of a method are tracked
    * separately, because a worker may have only one of them.
    */
-  readonly #byMethod = new Map<string, Map<string, MethodStats>>();
+  readonly #statsByMethod = new Map<string, Map<string, MethodStats>>();
   readonly #allStats: MethodStats[] = [];
-  readonly #shared: SharedHealth;
+  readonly #sharedHealth: SharedHealth;
   readonly #createHealth: () => WorkerHealth;
 
   /**
@@ -326,14 +328,14 @@ export class MethodStatsTable {
    */
   constructor(createHealth: () => WorkerHealth, shared: WorkerHealth = createHealth()) {
     this.#createHealth = createHealth;
-    this.#shared = { health: shared, lastFailedMethod: new Map() };
+    this.#sharedHealth = { health: shared, lastFailedMethod: new Map() };
   }
 
   of({ name, fingerprint = '' }: { readonly name: string; readonly fingerprint?: string }): MethodStats {
-    let stats = this.#byMethod.get(fingerprint)?.get(name);
+    let stats = this.#statsByMethod.get(fingerprint)?.get(name);
     if (stats === undefined) {
-      stats = new MethodStats(this.#shared, this.#createHealth());
-      this.#byMethod.set(fingerprint, (this.#byMethod.get(fingerprint) ?? new Map()).set(name, stats));
+      stats = new MethodStats(this.#sharedHealth, this.#createHealth());
+      this.#statsByMethod.set(fingerprint, (this.#statsByMethod.get(fingerprint) ?? new Map()).set(name, stats));
       this.#allStats.push(stats);
     }
     return stats;
@@ -341,15 +343,18 @@ export class MethodStatsTable {
 
   /** Returns the workers that operators see as ejected, for each method that has any. */
   ejectedOrHalfOpen(now: number): readonly { readonly method: string; readonly ejected: readonly string[] }[] {
-    return [...this.#byMethod.values()]
+    return [...this.#statsByMethod.values()]
       .flatMap((byName) => [...byName].map(([method, stats]) => ({ method, ejected: stats.ejectedOrHalfOpen(now) })))
       .filter(({ ejected }) => ejected.length > 0);
   }
 
   /** Returns the node ids of the workers that are ejected or paused for at least one method. */
   ejected(now: number): readonly string[] {
-    const sets = [this.#shared.health.ejected(now), ...this.#allStats.map((stats) => stats.ejectedForMethod(now))];
-    return [...new Set(sets.flatMap((nodeIds) => [...nodeIds]))];
+    const ejectedSets = [
+      this.#sharedHealth.health.ejected(now),
+      ...this.#allStats.map((stats) => stats.ejectedForMethod(now)),
+    ];
+    return [...new Set(ejectedSets.flatMap((nodeIds) => [...nodeIds]))];
   }
 
   /**
@@ -357,8 +362,8 @@ export class MethodStatsTable {
    * recovered.
    */
   forget(nodeId: string): void {
-    this.#shared.health.forget(nodeId);
-    this.#shared.lastFailedMethod.delete(nodeId);
+    this.#sharedHealth.health.forget(nodeId);
+    this.#sharedHealth.lastFailedMethod.delete(nodeId);
     for (const stats of this.#allStats) stats.forget(nodeId);
   }
 
@@ -376,5 +381,5 @@ interface SharedHealth {
 }
 
 const MAX_FAILING_KEYS = 256;
-const MISSING_MS = 5_000;
+const MISSING_METHOD_TTL_MS = 5_000;
 const PROBE_INTERVAL_MS = 250;

@@ -22,24 +22,25 @@ export interface KnownWorkers {
  * available.
  */
 export function noWorkerError(pool: CandidatePool, { workers, workerFilter, elsewhere }: KnownWorkers): RpcError {
-  const matching = [...pool.healthy, ...pool.suspect];
-  const [example] = workers;
+  const matchingWorkers = [...pool.healthy, ...pool.suspect];
+  const [exampleWorker] = workers;
   const { failure, service = '' } = pool;
-  const known = workers.length === 1 ? '1 worker is known' : `${workers.length} workers are known`;
-  let reason = `${known}, but all ${matching.length} that match have failed this call or were excluded by the caller`;
-  if (pool.excludedLocal && matching.length === 0)
+  const workerCountText = workers.length === 1 ? '1 worker is known' : `${workers.length} workers are known`;
+  let reason = `${workerCountText}, but all ${matchingWorkers.length} that match have failed this call or were excluded by the caller`;
+  if (pool.excludedLocal && matchingWorkers.length === 0)
     reason = isServing(pool.excludedLocal.tags, service)
       ? `only this node matches. ${INCLUDE_LOCAL_ADVICE}`
       : 'only this node matches, and its health is NOT_SERVING';
-  else if (elsewhere && !failure) reason = `${known}${example ? ', but none matches' : ''}. ${elsewhere}`;
-  else if (!example)
+  else if (elsewhere && !failure)
+    reason = `${workerCountText}${exampleWorker ? ', but none matches' : ''}. ${elsewhere}`;
+  else if (!exampleWorker)
     reason = `0 workers are known. Check that workers are running, that they joined this cluster, and that their tags include ${workerFilter.description}`;
-  else if (matching.length === 0 && failure)
-    reason = `${known}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
-  else if (matching.length === 0)
-    reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
-  else if (!matching.some(({ tags }) => isServing(tags, service)))
-    reason = `${known}, but none that matches is ready: ${NOT_READY_ADVICE}`;
+  else if (matchingWorkers.length === 0 && failure)
+    reason = `${workerCountText}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
+  else if (matchingWorkers.length === 0)
+    reason = `${workerCountText}, but none matches. Check the tags of the workers: ${exampleWorker.label} at ${exampleWorker.address} has ${formatTags(exampleWorker.tags)}`;
+  else if (!matchingWorkers.some(({ tags }) => isServing(tags, service)))
+    reason = `${workerCountText}, but none that matches is ready: ${NOT_READY_ADVICE}`;
   return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
     notTaken: true,
     ...(failure && { cause: failure.error }),
@@ -61,7 +62,7 @@ export function findElsewhere(
   const problem = isMatch(workerFilter, node, () => {})
     ? `does not match the filter ${filter.description}`
     : `is no worker: add the tag ${workerFilter.description} there, or set workerFilter here`;
-  return `The node ${node.nodeId} has ${service}, but ${problem}. Its tags are ${listTags(node.tags)}`;
+  return `The node ${node.nodeId} has ${service}, but ${problem}. Its tags are ${formatTags(node.tags)}`;
 }
 
 /** Returns the names of the services that these nodes announce, without duplicates. */
@@ -76,14 +77,14 @@ export function announcedServices(nodes: readonly NodeInfo[]): readonly string[]
  */
 export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilter }: NamedNode): RpcError {
   const { service = '' } = pool;
-  const unavailable = (reason: string): RpcError => new RpcError('UNAVAILABLE', reason, { notTaken: true });
+  const unavailableError = (reason: string): RpcError => new RpcError('UNAVAILABLE', reason, { notTaken: true });
   if (worker === undefined) {
     if (node === undefined)
-      return unavailable('no node has this id. Check the id, and that the node has joined this cluster');
+      return unavailableError('no node has this id. Check the id, and that the node has joined this cluster');
     if (!isActive(node.state))
-      return unavailable(node.state === 'left' ? 'it has left the cluster' : 'it was declared failed');
-    return unavailable(
-      `the node is no worker. Its tags must include ${workerFilter.description}, and are ${listTags(node.tags)}`,
+      return unavailableError(node.state === 'left' ? 'it has left the cluster' : 'it was declared failed');
+    return unavailableError(
+      `the node is no worker. Its tags must include ${workerFilter.description}, and are ${formatTags(node.tags)}`,
     );
   }
   if (!mayHaveService(worker, service)) {
@@ -91,11 +92,11 @@ export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilt
     return new RpcError('UNIMPLEMENTED', message, { notTaken: true });
   }
   if (!pool.nodeIds.has(worker.nodeId))
-    return unavailable(
-      `it does not match the filter ${pool.filter.description}. Its tags are ${listTags(worker.tags)}`,
+    return unavailableError(
+      `it does not match the filter ${pool.filter.description}. Its tags are ${formatTags(worker.tags)}`,
     );
-  if (!isServing(worker.tags, service)) return unavailable('it is not ready: its health is NOT_SERVING');
-  return unavailable(`it cannot be reached at ${worker.address}`);
+  if (!isServing(worker.tags, service)) return unavailableError('it is not ready: its health is NOT_SERVING');
+  return unavailableError(`it cannot be reached at ${worker.address}`);
 }
 
 interface NamedNode {
@@ -104,10 +105,10 @@ interface NamedNode {
   readonly workerFilter: TagFilter;
 }
 
-function listTags(tags: Tags): string {
-  const pairs = Object.entries(tags).map(([key, value]) => `${key}=${value}`);
-  const hiddenCount = pairs.splice(MAX_SHOWN_TAGS).length;
-  return `${pairs.join(',') || 'none'}${hiddenCount > 0 ? ` and ${hiddenCount} more` : ''}`;
+function formatTags(tags: Tags): string {
+  const tagPairs = Object.entries(tags).map(([key, value]) => `${key}=${value}`);
+  const hiddenCount = tagPairs.splice(MAX_SHOWN_TAGS).length;
+  return `${tagPairs.join(',') || 'none'}${hiddenCount > 0 ? ` and ${hiddenCount} more` : ''}`;
 }
 
 /** The hint that is added to an error when the local node could have served its own call. */

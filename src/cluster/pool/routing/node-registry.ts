@@ -14,24 +14,24 @@ import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
  * for (const { nodeId, state, lastContactMs } of registry.nodes('zone=eu')) console.log(nodeId, state, lastContactMs);
  */
 export class NodeRegistry {
-  readonly #source: NodeSource;
+  readonly #nodeSource: NodeSource;
   readonly #subscriptions = new Set<() => void>();
   #isClosed = false;
 
   /** @throws RpcError `INVALID_ARGUMENT` when the source is not a cluster. */
   constructor(source: NodeSource) {
     expectNodeSource(source);
-    this.#source = source;
+    this.#nodeSource = source;
   }
 
   /** How many nodes are known, in any state. */
   get size(): number {
-    return this.#source.nodes().length;
+    return this.#nodeSource.nodes().length;
   }
 
   /** Returns the node with this id, in any state, or undefined if the node is unknown. */
   node(nodeId: string): NodeInfo | undefined {
-    const source = this.#source;
+    const source = this.#nodeSource;
     return source.node ? source.node(nodeId) : source.nodes().find((node) => node.nodeId === nodeId);
   }
 
@@ -42,7 +42,7 @@ export class NodeRegistry {
    */
   nodes(filter: TagFilterInput = {}): readonly NodeInfo[] {
     const { matches } = parseTagFilter(filter);
-    return this.#source.nodes().filter(({ tags }) => matches(tags));
+    return this.#nodeSource.nodes().filter(({ tags }) => matches(tags));
   }
 
   /**
@@ -53,7 +53,7 @@ export class NodeRegistry {
   subscribe(listener: (event: MembershipEvent) => void): () => void {
     if (this.#isClosed)
       throw new RpcError('FAILED_PRECONDITION', 'This NodeRegistry is closed: create another one to subscribe');
-    const unsubscribe = this.#source.subscribe(listener, { coalesceMs: 0 });
+    const unsubscribe = this.#nodeSource.subscribe(listener, { coalesceMs: 0 });
     this.#subscriptions.add(unsubscribe);
     return () => {
       if (this.#subscriptions.delete(unsubscribe)) unsubscribe();

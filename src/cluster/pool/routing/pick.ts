@@ -102,11 +102,11 @@ export function workerAt(pool: CandidatePool, address: Address): LiveWorker | un
  */
 export function freeWorkers(workers: Workers, filters: PickFilters): readonly LiveWorker[] {
   const { excluded, failed, full, fallback, deprioritized } = filters;
-  const free = without(bestWorkers(workers, filters), full);
-  if (free.length > 0) return preferredAmong(withoutIfPossible(free, deprioritized), filters);
-  if (isEmpty(fallback)) return free;
-  const fallbacks = workers.healthy.filter(({ nodeId }) => isAmong(nodeId, fallback));
-  return without(fallbacks, [...excluded, ...failed, ...full]);
+  const freeBestWorkers = withoutWorkers(bestWorkers(workers, filters), full);
+  if (freeBestWorkers.length > 0) return preferredAmong(withoutIfPossible(freeBestWorkers, deprioritized), filters);
+  if (areAllSetsEmpty(fallback)) return freeBestWorkers;
+  const fallbackWorkers = workers.healthy.filter(({ nodeId }) => isInAnySet(nodeId, fallback));
+  return withoutWorkers(fallbackWorkers, [...excluded, ...failed, ...full]);
 }
 
 /** Returns the workers of the best rank that is not empty, including those that are full. */
@@ -114,43 +114,46 @@ export function bestWorkers(
   { healthy, suspect }: Workers,
   { excluded, ejected, failed }: PickFilters,
 ): readonly LiveWorker[] {
-  const ready = without(healthy, excluded);
-  return withoutIfPossible(withoutIfPossible(ready.length > 0 ? ready : without(suspect, excluded), ejected), failed);
+  const readyWorkers = withoutWorkers(healthy, excluded);
+  return withoutIfPossible(
+    withoutIfPossible(readyWorkers.length > 0 ? readyWorkers : withoutWorkers(suspect, excluded), ejected),
+    failed,
+  );
 }
 
 /** Whether at least one of the workers is in none of the given sets. */
 export function hasWorkerOutside({ healthy, suspect }: Workers, sets: readonly NodeIds[]): boolean {
-  const isOutside = ({ nodeId }: LiveWorker): boolean => !isAmong(nodeId, sets);
+  const isOutside = ({ nodeId }: LiveWorker): boolean => !isInAnySet(nodeId, sets);
   return healthy.some(isOutside) || suspect.some(isOutside);
 }
 
 function preferredAmong(workers: readonly LiveWorker[], { preferred, failing }: PickFilters): readonly LiveWorker[] {
-  if (isEmpty(preferred)) return workers;
+  if (areAllSetsEmpty(preferred)) return workers;
   return preferred.reduce((left, nodeIds) => {
-    const matching = left.filter(({ nodeId }) => nodeIds.has(nodeId));
-    return matching.some(({ nodeId }) => !isAmong(nodeId, failing)) ? matching : left;
+    const preferredWorkers = left.filter(({ nodeId }) => nodeIds.has(nodeId));
+    return preferredWorkers.some(({ nodeId }) => !isInAnySet(nodeId, failing)) ? preferredWorkers : left;
   }, workers);
 }
 
 /** Returns the workers that are in none of the sets, or all workers if that would leave none. */
 function withoutIfPossible(workers: readonly LiveWorker[], sets: readonly NodeIds[]): readonly LiveWorker[] {
-  const others = without(workers, sets);
-  return others.length > 0 ? others : workers;
+  const remainingWorkers = withoutWorkers(workers, sets);
+  return remainingWorkers.length > 0 ? remainingWorkers : workers;
 }
 
 /**
  * Returns the workers that are in none of the sets. If all sets are empty, the same array is
  * returned, because strategies use the array as a cache key.
  */
-function without(workers: readonly LiveWorker[], sets: readonly NodeIds[]): readonly LiveWorker[] {
-  return isEmpty(sets) ? workers : workers.filter(({ nodeId }) => !isAmong(nodeId, sets));
+function withoutWorkers(workers: readonly LiveWorker[], sets: readonly NodeIds[]): readonly LiveWorker[] {
+  return areAllSetsEmpty(sets) ? workers : workers.filter(({ nodeId }) => !isInAnySet(nodeId, sets));
 }
 
-function isAmong(nodeId: string, sets: readonly NodeIds[]): boolean {
+function isInAnySet(nodeId: string, sets: readonly NodeIds[]): boolean {
   return sets.some((nodeIds) => nodeIds.has(nodeId));
 }
 
-function isEmpty(sets: readonly NodeIds[]): boolean {
+function areAllSetsEmpty(sets: readonly NodeIds[]): boolean {
   if (sets.length === 0) return true;
   for (const nodeIds of sets) if (nodeIds.size > 0) return false;
   return true;

@@ -12,18 +12,18 @@ import { hashText } from '../../../base/util/hash-text.ts';
 export function chooseByHash(
   workers: readonly HashedWorker[],
   keyHash: number,
-  skipped: ReadonlySet<number> = NONE,
+  skipped: ReadonlySet<number> = NO_SKIPPED_INDEXES,
 ): number {
-  let best = 0;
+  let bestIndex = 0;
   let bestScore = -1;
   for (let i = 0; i < workers.length; i++) {
     const worker = workers[i] as HashedWorker;
     const score = mix(keyHash ^ (worker.idHash ?? hashText(worker.nodeId)));
     if (score <= bestScore || skipped.has(i)) continue;
-    best = i;
+    bestIndex = i;
     bestScore = score;
   }
-  return best;
+  return bestIndex;
 }
 
 /**
@@ -31,8 +31,8 @@ export function chooseByHash(
  * input. Without this step, workers with similar id hashes would get uneven shares of the keys.
  */
 export function mix(hash: number): number {
-  const mixed = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
-  return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35) >>> 0;
+  const mixedHash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  return Math.imul(mixedHash ^ (mixedHash >>> 13), 0xc2b2ae35) >>> 0;
 }
 
 interface HashedWorker {
@@ -40,4 +40,4 @@ interface HashedWorker {
   readonly idHash?: number;
 }
 
-const NONE: ReadonlySet<number> = new Set();
+const NO_SKIPPED_INDEXES: ReadonlySet<number> = new Set();

@@ -51,32 +51,35 @@ export function hashPrompt(
   tailLengths: readonly number[],
   extend: typeof crc32 = crc32,
 ): Prompt {
-  const [prefixes, tail]: [Prefix[], Prefix[]] = [[], []];
-  let [crc, length, next] = [0, 0, MIN_STEP];
-  for (const part of parts)
-    for (let at = 0; at < part.length && (prefixes.at(-1)?.length ?? 0) < MAX_PROMPT_BYTES; ) {
-      const piece = part.subarray(at, at + Math.min(next, tailLengths[tail.length] ?? next) - length);
-      crc = extend(piece, crc);
-      at += piece.length;
-      length += piece.length;
+  const [prefixes, tailPrefixes]: [Prefix[], Prefix[]] = [[], []];
+  let [crc, hashedBytes, nextPrefixLength] = [0, 0, MIN_PREFIX_STEP_BYTES];
+  for (const promptPart of parts)
+    for (let byteOffset = 0; byteOffset < promptPart.length && (prefixes.at(-1)?.length ?? 0) < MAX_PROMPT_BYTES; ) {
+      const bytesToHash = promptPart.subarray(
+        byteOffset,
+        byteOffset + Math.min(nextPrefixLength, tailLengths[tailPrefixes.length] ?? nextPrefixLength) - hashedBytes,
+      );
+      crc = extend(bytesToHash, crc);
+      byteOffset += bytesToHash.length;
+      hashedBytes += bytesToHash.length;
       // Shorten the hash to 31 bits, so that V8 stores it as a small integer without an allocation.
-      if (length === tailLengths[tail.length]) tail.push({ length, hash: crc >> 1 });
-      if (length < next) continue;
-      prefixes.push({ length, hash: crc >> 1 });
-      next += Math.max(MIN_STEP, next >> 5);
+      if (hashedBytes === tailLengths[tailPrefixes.length]) tailPrefixes.push({ length: hashedBytes, hash: crc >> 1 });
+      if (hashedBytes < nextPrefixLength) continue;
+      prefixes.push({ length: hashedBytes, hash: crc >> 1 });
+      nextPrefixLength += Math.max(MIN_PREFIX_STEP_BYTES, nextPrefixLength >> 5);
     }
-  return { whole: { length, hash: crc >> 1 }, prefixes, tail, earlierLength: 0 };
+  return { whole: { length: hashedBytes, hash: crc >> 1 }, prefixes, tail: tailPrefixes, earlierLength: 0 };
 }
 
 /**
  * Remembers the prompt prefixes that were recently sent to each worker, as an estimate of the
  * worker's prefix cache. To bound memory, the hashes are kept in two generations of at most
- * {@link MAX_HASHES} each, and the older generation is dropped when the newer one is full.
+ * {@link MAX_PREFIX_HASHES} each, and the older generation is dropped when the newer one is full.
  */
 export class SentPrompts {
   #recentHashes = new Map<string, Set<number>>();
   #olderHashes = new Map<string, Set<number>>();
-  #size = 0;
+  #hashCount = 0;
   /** The prompts that were most recently sent to any worker, the newest first. */
   #latestPrompts: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
 
@@ -85,22 +88,29 @@ export class SentPrompts {
    * a later turn of a conversation only if it extends the most recently sent prompt.
    */
   read(text: string): Prompt {
-    const bytes = Buffer.from(text.slice(0, MAX_PROMPT_BYTES));
-    const step = Math.max(1, 2 ** Math.floor(Math.log2(bytes.length / 512)));
-    const steps = Math.floor(bytes.length / step);
-    const tail = Array.from({ length: Math.min(steps, TAIL_STEPS) }, (_, back) => (steps - back) * step).reverse();
+    const promptBytes = Buffer.from(text.slice(0, MAX_PROMPT_BYTES));
+    const stepBytes = Math.max(1, 2 ** Math.floor(Math.log2(promptBytes.length / 512)));
+    const stepCount = Math.floor(promptBytes.length / stepBytes);
+    const tailLengths = Array.from(
+      { length: Math.min(stepCount, MAX_TAIL_PREFIXES) },
+      (_, back) => (stepCount - back) * stepBytes,
+    ).reverse();
     const { length, hash } = this.#latestPrompts[0]?.whole ?? { length: 0 };
-    const continuesLast =
-      text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
-    return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? text.length : 0 };
+    const continuesLastPrompt =
+      text.length > MAX_PROMPT_BYTES ||
+      (promptBytes.length > length && crc32(promptBytes.subarray(0, length)) >> 1 === hash);
+    return { ...hashPrompt([promptBytes], tailLengths), earlierLength: continuesLastPrompt ? text.length : 0 };
   }
 
   /**
    * Returns the length in bytes of the longest prefix of the prompt that was sent to this worker.
    */
   lengthAt(nodeId: string, prompt: Prompt): number {
-    const [recent, older] = [this.#recentHashes.get(nodeId), this.#olderHashes.get(nodeId)];
-    return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
+    const [recentHashes, olderHashes] = [this.#recentHashes.get(nodeId), this.#olderHashes.get(nodeId)];
+    return longestKnownPrefix(
+      prompt,
+      ({ hash }) => recentHashes?.has(hash) === true || olderHashes?.has(hash) === true,
+    );
   }
 
   /**
@@ -109,27 +119,33 @@ export class SentPrompts {
    * least three recent prompts diverge from this one.
    */
   sharedPrefixLength(prompt: Prompt): number {
-    const isNew = prompt.earlierLength === 0;
+    const isNewPrompt = prompt.earlierLength === 0;
     // A prompt with few-shot examples looks like a later turn of a conversation. Unlike real turns,
     // the examples always end at the same offset, so compare prompts with the same `earlierLength`.
-    const others = this.#latestPrompts.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
-    const shared = others.map(({ hashes }) => longestKnown(prompt, ({ hash }) => hashes.includes(hash)));
+    const otherPrompts = this.#latestPrompts.filter(
+      ({ earlierLength }) => isNewPrompt || earlierLength === prompt.earlierLength,
+    );
+    const sharedLengths = otherPrompts.map(({ hashes }) =>
+      longestKnownPrefix(prompt, ({ hash }) => hashes.includes(hash)),
+    );
     return Math.max(
       0,
-      ...shared.filter((length, age) => (isNew && age === 0) || shared.filter((other) => other === length).length >= 3),
+      ...sharedLengths.filter(
+        (length, age) => (isNewPrompt && age === 0) || sharedLengths.filter((other) => other === length).length >= 3,
+      ),
     );
   }
 
   add(nodeId: string, prompt: Prompt): void {
-    if (this.#size >= MAX_HASHES)
-      [this.#olderHashes, this.#recentHashes, this.#size] = [this.#recentHashes, new Map(), 0];
-    const sent = this.#recentHashes.get(nodeId) ?? new Set();
-    const { size } = sent;
+    if (this.#hashCount >= MAX_PREFIX_HASHES)
+      [this.#olderHashes, this.#recentHashes, this.#hashCount] = [this.#recentHashes, new Map(), 0];
+    const sentHashes = this.#recentHashes.get(nodeId) ?? new Set();
+    const { size } = sentHashes;
     const { prefixes, tail, whole, earlierLength } = prompt;
     const hashes = [...prefixes, ...tail, whole].map(({ hash }) => hash);
-    for (const hash of hashes) sent.add(hash);
-    this.#recentHashes.set(nodeId, sent);
-    this.#size += sent.size - size;
+    for (const hash of hashes) sentHashes.add(hash);
+    this.#recentHashes.set(nodeId, sentHashes);
+    this.#hashCount += sentHashes.size - size;
     this.#latestPrompts = [{ whole, earlierLength, hashes }, ...this.#latestPrompts.slice(0, MAX_LATEST_PROMPTS - 1)];
   }
 
@@ -138,24 +154,28 @@ export class SentPrompts {
    * already received those bytes with earlier prompts.
    */
   remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
-    const sent = this.#recentHashes.get(nodeId);
+    const sentHashes = this.#recentHashes.get(nodeId);
     for (const { length, hash } of [...prefixes, ...tail, whole])
-      if (length > keptLength && sent?.delete(hash)) this.#size--;
+      if (length > keptLength && sentHashes?.delete(hash)) this.#hashCount--;
     this.#latestPrompts = this.#latestPrompts.filter((latest) => latest.whole !== whole);
   }
 }
 
-function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => boolean): number {
-  const count = partitionPoint(prefixes, isKnown);
-  const [known, unknown] = [prefixes[count - 1]?.length ?? 0, prefixes[count]?.length ?? Number.POSITIVE_INFINITY];
+function longestKnownPrefix({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => boolean): number {
+  const knownPrefixCount = partitionPoint(prefixes, isKnown);
+  const [knownLength, firstUnknownLength] = [
+    prefixes[knownPrefixCount - 1]?.length ?? 0,
+    prefixes[knownPrefixCount]?.length ?? Number.POSITIVE_INFINITY,
+  ];
   return (
-    tail.findLast((prefix) => prefix.length > known && prefix.length < unknown && isKnown(prefix))?.length ?? known
+    tail.findLast((prefix) => prefix.length > knownLength && prefix.length < firstUnknownLength && isKnown(prefix))
+      ?.length ?? knownLength
   );
 }
 
 /** Only this many leading bytes of a prompt are hashed. */
 export const MAX_PROMPT_BYTES: number = 1024 * 1024;
 const MAX_LATEST_PROMPTS = 9;
-const MIN_STEP = 16;
-const TAIL_STEPS = 48;
-const MAX_HASHES = 250_000;
+const MIN_PREFIX_STEP_BYTES = 16;
+const MAX_TAIL_PREFIXES = 48;
+const MAX_PREFIX_HASHES = 250_000;

@@ -13,18 +13,19 @@ export class ServiceWorkers {
    * Maps a worker to a copy that has the capacity and load of this service instead of those of the
    * whole worker. Only workers for which the two can differ have a copy.
    */
-  readonly #weighted = new Map<LiveWorker, LiveWorker>();
-  readonly #hash: number;
+  readonly #weightedWorkers = new Map<LiveWorker, LiveWorker>();
+  readonly #serviceHash: number;
   /** Whether the load of some worker includes calls of other services. */
   readonly #hasMixedLoads: boolean;
 
   constructor(service: string, workers: readonly LiveWorker[]) {
-    this.#hash = serviceHash(service);
+    this.#serviceHash = serviceHash(service);
     this.#hasMixedLoads = workers.some(({ services = [] }) => services.length > 1 && services.includes(service));
     this.notServing = new Set(workers.filter(({ tags }) => !isServing(tags, service)).map(({ nodeId }) => nodeId));
     for (const worker of workers) {
       const capacity = Math.min(capacityOf(worker.tags, `capacity.${service}`), worker.capacity);
-      if (this.#hasMixedLoads || capacity < worker.capacity) this.#weighted.set(worker, copyOf(worker, capacity));
+      if (this.#hasMixedLoads || capacity < worker.capacity)
+        this.#weightedWorkers.set(worker, copyWithCapacity(worker, capacity));
     }
   }
 
@@ -34,18 +35,18 @@ export class ServiceWorkers {
    * ties. When a built-in strategy chooses by affinity, those calls do not count at all.
    */
   weigh(candidates: readonly LiveWorker[], loads: WorkerLoads, isByAffinity: boolean): readonly LiveWorker[] {
-    if (this.#weighted.size === 0) return candidates;
+    if (this.#weightedWorkers.size === 0) return candidates;
     return candidates.map((worker) => {
-      const weighted = this.#weighted.get(worker);
-      if (weighted === undefined) return worker;
+      const weightedWorker = this.#weightedWorkers.get(worker);
+      if (weightedWorker === undefined) return worker;
       const load = this.#hasMixedLoads ? loads.of(worker.nodeId) : undefined;
       const totalCalls = worker.cost * slotsOf(worker);
-      const serviceCalls = load?.costOf(this.#hash) ?? totalCalls;
+      const serviceCalls = load?.costOf(this.#serviceHash) ?? totalCalls;
       const otherServiceCalls = load === undefined || isByAffinity ? 0 : Math.max(totalCalls - serviceCalls, 0);
-      weighted.callsInFlight = load && isByAffinity ? load.callsOf(this.#hash) : worker.callsInFlight;
-      weighted.cost =
-        (serviceCalls + (TIE_BREAK_WEIGHT * otherServiceCalls) / (otherServiceCalls + 1)) / slotsOf(weighted);
-      return weighted;
+      weightedWorker.callsInFlight = load && isByAffinity ? load.callsOf(this.#serviceHash) : worker.callsInFlight;
+      weightedWorker.cost =
+        (serviceCalls + (TIE_BREAK_WEIGHT * otherServiceCalls) / (otherServiceCalls + 1)) / slotsOf(weightedWorker);
+      return weightedWorker;
     });
   }
 }
@@ -55,7 +56,7 @@ function slotsOf({ capacity }: LiveWorker): number {
 }
 
 /** Returns a copy of the worker with a different capacity. The copy keeps the worker's getters. */
-function copyOf(worker: LiveWorker, capacity: number): LiveWorker {
+function copyWithCapacity(worker: LiveWorker, capacity: number): LiveWorker {
   return Object.assign(Object.create(Object.getPrototypeOf(worker), Object.getOwnPropertyDescriptors(worker)), {
     capacity,
   });

@@ -80,11 +80,11 @@ export type StrategyName = 'leastConnections' | 'powerOfTwoChoices' | 'roundRobi
  * @throws RpcError `INVALID_ARGUMENT` for an unknown name.
  */
 export function createStrategy(name: StrategyName, random: Random): Strategy {
-  if (!Object.hasOwn(CHOICES, name)) {
-    const names = Object.keys(CHOICES).map((known) => `"${known}"`);
-    throw invalidArgument('strategy', `${names.slice(0, -1).join(', ')} or ${names.at(-1)}`, name);
+  if (!Object.hasOwn(STRATEGY_FACTORIES, name)) {
+    const strategyNames = Object.keys(STRATEGY_FACTORIES).map((known) => `"${known}"`);
+    throw invalidArgument('strategy', `${strategyNames.slice(0, -1).join(', ')} or ${strategyNames.at(-1)}`, name);
   }
-  const choose = CHOICES[name](random);
+  const chooseIndex = STRATEGY_FACTORIES[name](random);
   const affinities = new AffinityChoice();
   return {
     name,
@@ -95,15 +95,15 @@ export function createStrategy(name: StrategyName, random: Random): Strategy {
       { affinity, pool, poolSize = candidates.length }: PickContext,
     ): T =>
       candidates[
-        affinity === undefined ? choose(candidates, pool) : affinities.choose(candidates, affinity, poolSize)
+        affinity === undefined ? chooseIndex(candidates, pool) : affinities.choose(candidates, affinity, poolSize)
       ] as T,
   };
 }
 
 /** Returns the index of the chosen candidate. */
-type Choose = (candidates: readonly Candidate[], pool: object) => number;
+type ChooseCandidate = (candidates: readonly Candidate[], pool: object) => number;
 
-const CHOICES: Readonly<Record<StrategyName, (random: Random) => Choose>> = {
+const STRATEGY_FACTORIES: Readonly<Record<StrategyName, (random: Random) => ChooseCandidate>> = {
   leastConnections: (random) => (candidates) => chooseCheapest(candidates, random),
   powerOfTwoChoices: (random) => (candidates) => cheaperOfTwo(candidates, random),
   roundRobin,
@@ -116,10 +116,13 @@ const CHOICES: Readonly<Record<StrategyName, (random: Random) => Choose>> = {
  * accepted. A candidate with half of the largest capacity is accepted half of the time.
  */
 function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw: () => number): number {
-  const largest = largestCapacity(candidates);
+  const maxCapacity = largestCapacity(candidates);
   for (;;) {
     const index = draw();
-    if (largest === Number.POSITIVE_INFINITY || (candidates[index] as Candidate).capacity >= random.next() * largest)
+    if (
+      maxCapacity === Number.POSITIVE_INFINITY ||
+      (candidates[index] as Candidate).capacity >= random.next() * maxCapacity
+    )
       return index;
   }
 }
@@ -129,12 +132,12 @@ function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw
  * limit, and the choice is then not weighted.
  */
 function largestCapacity(candidates: readonly Candidate[]): number {
-  let largest = largestCapacities.get(candidates);
-  if (largest === undefined) {
-    largest = Math.max(...candidates.map(({ capacity }) => capacity));
-    largestCapacities.set(candidates, largest);
+  let maxCapacity = largestCapacities.get(candidates);
+  if (maxCapacity === undefined) {
+    maxCapacity = Math.max(...candidates.map(({ capacity }) => capacity));
+    largestCapacities.set(candidates, maxCapacity);
   }
-  return largest;
+  return maxCapacity;
 }
 
 /**
@@ -148,10 +151,12 @@ const largestCapacities = new WeakMap<readonly Candidate[], number>();
  * takes constant time for any number of workers.
  */
 function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number {
-  const first = randomInteger(random, candidates.length);
-  if (candidates.length === 1) return first;
-  const second = (first + 1 + randomInteger(random, candidates.length - 1)) % candidates.length;
-  return (candidates[second] as Candidate).cost < (candidates[first] as Candidate).cost ? second : first;
+  const firstIndex = randomInteger(random, candidates.length);
+  if (candidates.length === 1) return firstIndex;
+  const secondIndex = (firstIndex + 1 + randomInteger(random, candidates.length - 1)) % candidates.length;
+  return (candidates[secondIndex] as Candidate).cost < (candidates[firstIndex] as Candidate).cost
+    ? secondIndex
+    : firstIndex;
 }
 
 /**
@@ -160,18 +165,18 @@ function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number 
  * last worker's id instead of an index, so that it continues with the right worker when workers
  * join or leave.
  */
-function roundRobin(random: Random): Choose {
-  const lastIds = new WeakMap<object, string>();
-  const next = (candidates: readonly Candidate[], pool: object): number => {
-    const lastId = lastIds.get(pool);
+function roundRobin(random: Random): ChooseCandidate {
+  const lastChosenIds = new WeakMap<object, string>();
+  const chooseNext = (candidates: readonly Candidate[], pool: object): number => {
+    const lastChosenId = lastChosenIds.get(pool);
     const index =
-      lastId === undefined
+      lastChosenId === undefined
         ? randomInteger(random, candidates.length)
-        : firstAfter(candidates, lastId) % candidates.length;
-    lastIds.set(pool, (candidates[index] as Candidate).nodeId);
+        : firstAfter(candidates, lastChosenId) % candidates.length;
+    lastChosenIds.set(pool, (candidates[index] as Candidate).nodeId);
     return index;
   };
-  return (candidates, pool) => chooseByCapacity(candidates, random, () => next(candidates, pool));
+  return (candidates, pool) => chooseByCapacity(candidates, random, () => chooseNext(candidates, pool));
 }
 
 /**
@@ -185,28 +190,28 @@ export function firstAfter(candidates: readonly Candidate[], nodeId: string): nu
 /**
  * Returns the index of the worker with the lowest cost. Ties are broken at random, because every
  * client would otherwise send its first calls to the same worker. In a very large pool, only
- * {@link MAX_COMPARED} consecutive workers from a random start are compared, which keeps the choice
- * fast and gives almost as good a result.
+ * {@link MAX_COMPARED_WORKERS} consecutive workers from a random start are compared, which keeps
+ * the choice fast and gives almost as good a result.
  */
 function chooseCheapest(candidates: readonly Candidate[], random: Random): number {
   const { length } = candidates;
-  const compared = Math.min(length, MAX_COMPARED);
-  const start = length > compared ? randomInteger(random, length) : 0;
-  let lowest = Number.POSITIVE_INFINITY;
-  let equals = 0;
-  for (let i = 0; i < compared; i++) {
-    const { cost } = candidates[(start + i) % length] as Candidate;
-    if (cost < lowest) {
-      lowest = cost;
-      equals = 1;
-    } else if (cost === lowest) equals++;
+  const comparedCount = Math.min(length, MAX_COMPARED_WORKERS);
+  const startIndex = length > comparedCount ? randomInteger(random, length) : 0;
+  let lowestCost = Number.POSITIVE_INFINITY;
+  let tieCount = 0;
+  for (let i = 0; i < comparedCount; i++) {
+    const { cost } = candidates[(startIndex + i) % length] as Candidate;
+    if (cost < lowestCost) {
+      lowestCost = cost;
+      tieCount = 1;
+    } else if (cost === lowestCost) tieCount++;
   }
-  let toSkip = equals > 1 ? randomInteger(random, equals) : 0;
-  for (let i = 0; i < compared; i++) {
-    const index = (start + i) % length;
-    if ((candidates[index] as Candidate).cost === lowest && toSkip-- === 0) return index;
+  let tiesToSkip = tieCount > 1 ? randomInteger(random, tieCount) : 0;
+  for (let i = 0; i < comparedCount; i++) {
+    const index = (startIndex + i) % length;
+    if ((candidates[index] as Candidate).cost === lowestCost && tiesToSkip-- === 0) return index;
   }
-  return start;
+  return startIndex;
 }
 
-const MAX_COMPARED = 100;
+const MAX_COMPARED_WORKERS = 100;

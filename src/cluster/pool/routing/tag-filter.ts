@@ -28,14 +28,17 @@ export interface TagFilter {
  */
 export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilter {
   if (typeof input === 'string')
-    return pairsFilter(parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED}: ${reason}`, input)));
+    return pairsFilter(
+      parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED_FILTER_FORMAT}: ${reason}`, input)),
+    );
   if (typeof input === 'function') {
-    const description = DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
+    const description = FILTER_DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
     return { matches: (tags) => input(tags) === true, description };
   }
   // Reject objects such as a promise or a `Map`. They have no enumerable properties, so they would
   // be an empty filter that matches every worker.
-  if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument(name, EXPECTED, input);
+  if (Object.prototype.toString.call(input) !== '[object Object]')
+    throw invalidArgument(name, EXPECTED_FILTER_FORMAT, input);
   for (const [key, value] of Object.entries(input))
     if (typeof value !== 'string') throw invalidArgument(`${name}.${key}`, 'a string', value);
   return pairsFilter(Object.entries(input));
@@ -46,15 +49,15 @@ export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilte
  * then show the filter as the tags in `shownAs`.
  */
 export function describedFilter(shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
-  DESCRIPTIONS.set(matches, parseTagFilter(shownAs).description);
+  FILTER_DESCRIPTIONS.set(matches, parseTagFilter(shownAs).description);
   return matches;
 }
 
-const DESCRIPTIONS = new WeakMap<object, string>();
+const FILTER_DESCRIPTIONS = new WeakMap<object, string>();
 
-type Pair = readonly [key: string, value: string];
+type TagPair = readonly [key: string, value: string];
 
-function pairsFilter(pairs: Pair[]): TagFilter {
+function pairsFilter(pairs: TagPair[]): TagFilter {
   pairs.sort(([a], [b]) => (a < b ? -1 : 1));
   return {
     matches: (tags) => pairs.every(([key, value]) => tags[key] === value),
@@ -63,22 +66,22 @@ function pairsFilter(pairs: Pair[]): TagFilter {
 }
 
 /** Creates the error for an invalid filter string from the reason why it is invalid. */
-type WrongFilter = (reason: string) => RpcError;
+type FilterErrorFactory = (reason: string) => RpcError;
 
-function parsePairs(text: string, wrongFilter: WrongFilter): Pair[] {
+function parsePairs(text: string, wrongFilter: FilterErrorFactory): TagPair[] {
   if (text.trim() === '') throw wrongFilter('it is empty; omit the filter, or pass {}, to match any tags');
-  const pairs = new Map<string, string>();
-  for (const part of text.split(',')) {
-    const [key, value] = parsePair(part, wrongFilter);
-    const earlier = pairs.get(key);
-    if (earlier !== undefined && earlier !== value)
-      throw wrongFilter(`no node can have both ${key}=${earlier} and ${key}=${value}`);
-    pairs.set(key, value);
+  const tagValues = new Map<string, string>();
+  for (const pairText of text.split(',')) {
+    const [key, value] = parsePair(pairText, wrongFilter);
+    const earlierValue = tagValues.get(key);
+    if (earlierValue !== undefined && earlierValue !== value)
+      throw wrongFilter(`no node can have both ${key}=${earlierValue} and ${key}=${value}`);
+    tagValues.set(key, value);
   }
-  return [...pairs];
+  return [...tagValues];
 }
 
-function parsePair(part: string, wrongFilter: WrongFilter): Pair {
+function parsePair(part: string, wrongFilter: FilterErrorFactory): TagPair {
   if (part.trim() === '') throw wrongFilter('there is an extra comma');
   const [key = '', value, ...rest] = part.split('=').map((side) => side.trim());
   if (value === undefined) throw wrongFilter(`"${part.trim()}" has no "="; write ${part.trim()}=value`);
@@ -100,4 +103,4 @@ function quoteIfNeeded(text: string): string {
   return /^[^\s,="]+$/.test(text) ? text : JSON.stringify(text);
 }
 
-const EXPECTED = '"key=value" pairs separated by commas, an object of tags, or a function';
+const EXPECTED_FILTER_FORMAT = '"key=value" pairs separated by commas, an object of tags, or a function';

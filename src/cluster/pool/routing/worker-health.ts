@@ -29,13 +29,13 @@ export class WorkerHealth {
   /**
    * The records by node id. Only workers that have recently failed or asked for a pause have one.
    */
-  readonly #records = new Map<string, HealthRecord>();
+  readonly #healthRecords = new Map<string, HealthRecord>();
   /** The set of all workers, used as the peers for a failed call that does not specify any. */
   readonly #allWorkers: NodeIds;
   readonly #isEjectionEnabled: boolean;
-  #ejected: ReadonlySet<string> = NO_WORKERS;
+  #ejectedWorkers: ReadonlySet<string> = NO_WORKERS;
   /** The time at which the cached set of ejected workers has to be computed again. */
-  #changesAt = Number.POSITIVE_INFINITY;
+  #nextChangeAt = Number.POSITIVE_INFINITY;
   /** The share of recent calls that timed out at any worker, as a moving average. */
   #timeoutShare = 0;
   /** When an ejected worker was last trusted again. */
@@ -57,8 +57,8 @@ export class WorkerHealth {
    * for a pause.
    */
   ejected(now: number): ReadonlySet<string> {
-    if (now >= this.#changesAt) this.#update(now);
-    return this.#ejected;
+    if (now >= this.#nextChangeAt) this.#updateEjections(now);
+    return this.#ejectedWorkers;
   }
 
   /**
@@ -67,18 +67,18 @@ export class WorkerHealth {
    * only a slow call are omitted.
    */
   failing(now: number, ignoresSlow: boolean = false): ReadonlySet<string> {
-    if (this.#records.size === 0) return NO_WORKERS;
-    const failing = [...this.#records].filter(
+    if (this.#healthRecords.size === 0) return NO_WORKERS;
+    const failingRecords = [...this.#healthRecords].filter(
       ([, record]) => record.ejectionMs > 0 || record.failureShareAt(now) > EJECTION_THRESHOLD,
     );
-    return new Set(failing.filter(([, { wasLate }]) => !(ignoresSlow && wasLate)).map(([nodeId]) => nodeId));
+    return new Set(failingRecords.filter(([, { wasLate }]) => !(ignoresSlow && wasLate)).map(([nodeId]) => nodeId));
   }
 
   /**
    * Returns the workers that are currently in a pause that they asked for and that ends by `until`.
    */
   paused(now: number, until: number): readonly string[] {
-    return [...this.#records]
+    return [...this.#healthRecords]
       .filter(([, { pausedUntil }]) => pausedUntil > now && pausedUntil <= until)
       .map(([nodeId]) => nodeId);
   }
@@ -86,7 +86,7 @@ export class WorkerHealth {
   /** Whether the worker is ejected or half-open while its peers are healthy. */
   isOutlier(nodeId: string, now: number): boolean {
     const record = this.#recordIfAny(nodeId);
-    return record !== undefined && record.ejectionMs > 0 && !this.#areFailing(record.peers, now);
+    return record !== undefined && record.ejectionMs > 0 && !this.#arePeersFailing(record.peers, now);
   }
 
   /**
@@ -94,8 +94,10 @@ export class WorkerHealth {
    * so that a half-open worker does not look healthy while it waits for its next probe.
    */
   ejectedOrHalfOpen(now: number): readonly string[] {
-    const ejected = this.ejected(now);
-    return [...this.#records.keys()].filter((nodeId) => ejected.has(nodeId) || this.isOutlier(nodeId, now));
+    const ejectedWorkers = this.ejected(now);
+    return [...this.#healthRecords.keys()].filter(
+      (nodeId) => ejectedWorkers.has(nodeId) || this.isOutlier(nodeId, now),
+    );
   }
 
   /**
@@ -109,7 +111,7 @@ export class WorkerHealth {
     const hasOutlastedFailures = record.probingUntil > Number.NEGATIVE_INFINITY && record.probeMs < MAX_PROBE_MS;
     if (hasOutlastedFailures) record.probeMs = 0;
     record.probingUntil = now + record.probeMs;
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /**
@@ -121,7 +123,7 @@ export class WorkerHealth {
     if (record === undefined || record.ejectionMs === 0 || startedAt < record.ejectedAt) return;
     record.probingUntil = Number.NEGATIVE_INFINITY;
     record.trustedAt = Math.min(record.trustedAt, now + PROVEN_STREAM_MS);
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /**
@@ -129,7 +131,7 @@ export class WorkerHealth {
    * rather than the worker also counts as a success.
    */
   succeeded(nodeId: string, startedAt: number, now: number): void {
-    this.#timeoutShare *= 1 - CALL_WEIGHT;
+    this.#timeoutShare *= 1 - LATEST_CALL_WEIGHT;
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
     if (record.ejectionMs === 0) record.recordOutcome(0, now);
@@ -140,7 +142,7 @@ export class WorkerHealth {
       record.trust(now);
       this.#lastRecoveryAt = now;
     }
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /**
@@ -149,7 +151,7 @@ export class WorkerHealth {
    */
   restoreTrust(nodeId: string, now: number): void {
     this.#recordIfAny(nodeId)?.trust(now);
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /**
@@ -163,14 +165,14 @@ export class WorkerHealth {
     // While the worker is ejected, keep the largest set of peers. A call that only this worker
     // could take gives no basis for comparing it with the others.
     if (record.ejectionMs === 0 || peers.size >= record.peers.size) record.peers = peers;
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
     if (record.ejectionMs === 0) {
       record.recordOutcome(1, now);
       if (record.failureShare > EJECTION_THRESHOLD && !this.#isInRecoveryPeriod(call, now) && this.#mayEject(peers))
         record.eject(call, now);
     } else if (startedAt >= record.ejectedAt) {
       record.probingUntil = Number.NEGATIVE_INFINITY;
-      if (!this.#areFailing(record.peers, now)) record.eject(call, now);
+      if (!this.#arePeersFailing(record.peers, now)) record.eject(call, now);
     }
   }
 
@@ -180,11 +182,11 @@ export class WorkerHealth {
    * sooner.
    */
   timedOut(now: number): void {
-    this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
+    this.#timeoutShare += LATEST_CALL_WEIGHT * (1 - this.#timeoutShare);
     if (this.#timeoutShare <= POOL_FAILURE_THRESHOLD) return;
-    for (const record of this.#records.values())
+    for (const record of this.#healthRecords.values())
       record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_PROBE_MS);
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /**
@@ -195,54 +197,54 @@ export class WorkerHealth {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
     record.probingUntil = Number.NEGATIVE_INFINITY;
-    this.#changesAt = now;
+    this.#nextChangeAt = now;
   }
 
   /** Records that the worker has asked not to get calls before `until`. */
   pauseUntil(nodeId: string, until: number): void {
     this.#recordOf(nodeId).pausedUntil = until;
-    this.#changesAt = Number.NEGATIVE_INFINITY;
+    this.#nextChangeAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Discards the record of a worker that is gone, has restarted or has recovered. */
   forget(nodeId: string): void {
-    if (this.#records.delete(nodeId)) this.#changesAt = Number.NEGATIVE_INFINITY;
+    if (this.#healthRecords.delete(nodeId)) this.#nextChangeAt = Number.NEGATIVE_INFINITY;
   }
 
-  #update(now: number): void {
+  #updateEjections(now: number): void {
     const isFailingByPeers = new Map<NodeIds, boolean>();
-    const areFailing = (peers: NodeIds): boolean => {
-      const isFailing = isFailingByPeers.get(peers) ?? this.#areFailing(peers, now);
+    const arePeersFailing = (peers: NodeIds): boolean => {
+      const isFailing = isFailingByPeers.get(peers) ?? this.#arePeersFailing(peers, now);
       isFailingByPeers.set(peers, isFailing);
       return isFailing;
     };
-    const ejected = new Set<string>();
-    this.#changesAt = Number.POSITIVE_INFINITY;
-    for (const [nodeId, record] of this.#records) {
+    const ejectedWorkers = new Set<string>();
+    this.#nextChangeAt = Number.POSITIVE_INFINITY;
+    for (const [nodeId, record] of this.#healthRecords) {
       if (now >= record.trustedAt) record.trust(now);
       const { pausedUntil, ejectedUntil, ejectionMs, probingUntil, trustedAt } = record;
-      for (const at of [pausedUntil, ejectedUntil, probingUntil, trustedAt])
-        if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
+      for (const changeAt of [pausedUntil, ejectedUntil, probingUntil, trustedAt])
+        if (changeAt > now) this.#nextChangeAt = Math.min(this.#nextChangeAt, changeAt);
       const isEjected = ejectionMs > 0 && (ejectedUntil > now || probingUntil > now);
-      if (pausedUntil > now || (isEjected && !areFailing(record.peers))) ejected.add(nodeId);
-      else if (record.isForgettable(now)) this.#records.delete(nodeId);
+      if (pausedUntil > now || (isEjected && !arePeersFailing(record.peers))) ejectedWorkers.add(nodeId);
+      else if (record.isForgettable(now)) this.#healthRecords.delete(nodeId);
     }
-    this.#ejected = ejected.size === 0 ? NO_WORKERS : ejected;
+    this.#ejectedWorkers = ejectedWorkers.size === 0 ? NO_WORKERS : ejectedWorkers;
   }
 
   /**
    * Whether the peers that are not ejected are also failing, on average. If so, the cause is
    * probably not a single worker.
    */
-  #areFailing(peers: NodeIds, now: number): boolean {
-    let sum = 0;
-    let others = peers.size;
-    for (const [nodeId, record] of this.#records) {
+  #arePeersFailing(peers: NodeIds, now: number): boolean {
+    let failureShareSum = 0;
+    let activePeerCount = peers.size;
+    for (const [nodeId, record] of this.#healthRecords) {
       if (!peers.has(nodeId)) continue;
-      if (record.ejectionMs > 0) others--;
-      else sum += record.failureShareAt(now);
+      if (record.ejectionMs > 0) activePeerCount--;
+      else failureShareSum += record.failureShareAt(now);
     }
-    return sum > others * POOL_FAILURE_THRESHOLD;
+    return failureShareSum > activePeerCount * POOL_FAILURE_THRESHOLD;
   }
 
   /**
@@ -255,9 +257,9 @@ export class WorkerHealth {
 
   /** Whether one more worker may be ejected. At most half of the peers may be ejected at a time. */
   #mayEject(peers: NodeIds): boolean {
-    let ejected = 1;
-    for (const [nodeId, { ejectionMs }] of this.#records) if (ejectionMs > 0 && peers.has(nodeId)) ejected++;
-    return this.#isEjectionEnabled && ejected <= peers.size / 2;
+    let ejectedCount = 1;
+    for (const [nodeId, { ejectionMs }] of this.#healthRecords) if (ejectionMs > 0 && peers.has(nodeId)) ejectedCount++;
+    return this.#isEjectionEnabled && ejectedCount <= peers.size / 2;
   }
 
   /**
@@ -265,14 +267,14 @@ export class WorkerHealth {
    * has a record, and this method runs several times for each call.
    */
   #recordIfAny(nodeId: string): HealthRecord | undefined {
-    return this.#records.size === 0 ? undefined : this.#records.get(nodeId);
+    return this.#healthRecords.size === 0 ? undefined : this.#healthRecords.get(nodeId);
   }
 
   #recordOf(nodeId: string): HealthRecord {
-    let record = this.#records.get(nodeId);
+    let record = this.#healthRecords.get(nodeId);
     if (record === undefined) {
       record = new HealthRecord();
-      this.#records.set(nodeId, record);
+      this.#healthRecords.set(nodeId, record);
     }
     return record;
   }
@@ -301,11 +303,11 @@ export interface NodeIds {
  * list to avoid an allocation.
  */
 export function listSets(a: NodeIds, b: NodeIds = NO_WORKERS, c: NodeIds = NO_WORKERS): readonly NodeIds[] {
-  return a.size + b.size + c.size === 0 ? NO_SETS : [a, b, c];
+  return a.size + b.size + c.size === 0 ? NO_NODE_ID_SETS : [a, b, c];
 }
 
 /** The shared empty list of sets. */
-export const NO_SETS: readonly NodeIds[] = [];
+export const NO_NODE_ID_SETS: readonly NodeIds[] = [];
 
 class HealthRecord {
   /**
@@ -341,8 +343,8 @@ class HealthRecord {
   #recordedAt = 0;
 
   recordOutcome(outcome: 0 | 1, now: number): void {
-    const share = this.failureShareAt(now);
-    this.failureShare = share + CALL_WEIGHT * (outcome - share);
+    const failureShare = this.failureShareAt(now);
+    this.failureShare = failureShare + LATEST_CALL_WEIGHT * (outcome - failureShare);
     this.#recordedAt = now;
   }
 
@@ -355,9 +357,9 @@ class HealthRecord {
     this.probeMs =
       lateAfterMs !== undefined
         ? MAX_PROBE_MS
-        : Math.min(Math.max(PROBE_FACTOR * (now - startedAt), EJECTION_MS), MAX_PROBE_MS);
-    const isRepeated = this.#wasEjectedRecently(now);
-    this.ejectionMs = isRepeated ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : EJECTION_MS;
+        : Math.min(Math.max(PROBE_TIME_FACTOR * (now - startedAt), BASE_EJECTION_MS), MAX_PROBE_MS);
+    const isRepeatEjection = this.#wasEjectedRecently(now);
+    this.ejectionMs = isRepeatEjection ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : BASE_EJECTION_MS;
     this.#lastEjectionMs = this.ejectionMs;
     this.ejectedAt = now;
     this.ejectedUntil = now + this.ejectionMs;
@@ -383,15 +385,15 @@ class HealthRecord {
 }
 
 const NO_WORKERS: ReadonlySet<string> = new Set();
-const CALL_WEIGHT = 0.2;
+const LATEST_CALL_WEIGHT = 0.2;
 const EJECTION_THRESHOLD = 0.6;
 const POOL_FAILURE_THRESHOLD = 0.3;
 const HALF_LIFE_MS = 30_000;
-const EJECTION_MS = 250;
+const BASE_EJECTION_MS = 250;
 const URGENT_PROBE_MS = 1_000;
 const RECENT_EJECTION_MS = 10_000;
 const MAX_EJECTION_MS = 60_000;
-const PROBE_FACTOR = 4;
+const PROBE_TIME_FACTOR = 4;
 const RECOVERY_PERIOD_FACTOR = 3;
 const MAX_PROBE_MS = 30_000;
 const PROVEN_STREAM_MS = 60_000;

@@ -42,19 +42,19 @@ export class WorkerLoad {
    */
   unexplained = 0;
   /** The number of calls from other clients in the last report. */
-  #othersCalls = 0;
+  #otherClientsCalls = 0;
   #reportedAtMs: number | undefined;
-  #weight = OTHERS_WEIGHT;
+  #reportWeight = OTHER_CLIENTS_WEIGHT;
   /**
    * An estimate that gradually replaces the calls from other clients as the report gets old. It is
    * a fraction of the average over all workers.
    */
-  #estimate = 0;
+  #estimatedOtherLoad = 0;
   #isFull = false;
   #serviceLoads: ServiceLoads | undefined;
   /** The calls of each service that this process uses, by the hash of the service's name. */
-  readonly #shares = new Map<number, ServiceShare>();
-  readonly #serviceUnknown: ServiceShare = { own: 0, others: 0 };
+  readonly #sharesByService = new Map<number, ServiceShare>();
+  readonly #unknownServiceShare: ServiceShare = { own: 0, others: 0 };
   readonly #onFullChange: (isFull: boolean) => void;
 
   constructor(nodeId: string, onFullChange: (isFull: boolean) => void) {
@@ -75,27 +75,31 @@ export class WorkerLoad {
    * for calls that the application tracks itself with `acquire`, which count towards every service.
    */
   shareOf(service: number | undefined): ServiceShare {
-    if (service === undefined) return this.#serviceUnknown;
-    let share = this.#shares.get(service);
-    if (share === undefined) {
-      share = { own: 0, others: this.#reportedFor(service) };
-      this.#shares.set(service, share);
+    if (service === undefined) return this.#unknownServiceShare;
+    let serviceShare = this.#sharesByService.get(service);
+    if (serviceShare === undefined) {
+      serviceShare = { own: 0, others: this.#reportedCallsFor(service) };
+      this.#sharesByService.set(service, serviceShare);
     }
-    return share;
+    return serviceShare;
   }
 
   /** Returns the part of the worker's `callsInFlight` that may belong to a service. */
   callsOf(service: number): number {
-    const share = this.shareOf(service);
-    return share.own + this.#serviceUnknown.own + this.#othersOf(share);
+    const serviceShare = this.shareOf(service);
+    return serviceShare.own + this.#unknownServiceShare.own + this.#otherClientsCallsOf(serviceShare);
   }
 
   /** Returns the part of the worker's `cost` that may belong to a service, as a number of calls. */
   costOf(service: number): number {
-    const share = this.shareOf(service);
-    const part = this.#othersCalls === 0 ? 0 : this.#othersOf(share) / this.#othersCalls;
+    const serviceShare = this.shareOf(service);
+    const serviceFraction =
+      this.#otherClientsCalls === 0 ? 0 : this.#otherClientsCallsOf(serviceShare) / this.#otherClientsCalls;
     return roundToHalf(
-      part * (this.#weight * this.unexplained + this.#estimate) + share.own + this.#serviceUnknown.own + this.assigned,
+      serviceFraction * (this.#reportWeight * this.unexplained + this.#estimatedOtherLoad) +
+        serviceShare.own +
+        this.#unknownServiceShare.own +
+        this.assigned,
     );
   }
 
@@ -103,11 +107,11 @@ export class WorkerLoad {
    * Returns the calls of a service from other clients. If the worker does not report loads by
    * service, all of its calls are assumed to belong to this service.
    */
-  #othersOf({ others }: ServiceShare): number {
-    return this.#serviceLoads === undefined ? this.#othersCalls : Math.min(others, this.#othersCalls);
+  #otherClientsCallsOf({ others }: ServiceShare): number {
+    return this.#serviceLoads === undefined ? this.#otherClientsCalls : Math.min(others, this.#otherClientsCalls);
   }
 
-  #reportedFor(service: number): number {
+  #reportedCallsFor(service: number): number {
     return this.#serviceLoads?.find(({ hash }) => hash === service)?.load ?? 0;
   }
 
@@ -131,14 +135,15 @@ export class WorkerLoad {
       return;
     if (serviceLoads !== this.#serviceLoads) {
       this.#serviceLoads = serviceLoads;
-      for (const [service, share] of this.#shares) share.others = Math.max(0, this.#reportedFor(service) - share.own);
+      for (const [serviceHash, serviceShare] of this.#sharesByService)
+        serviceShare.others = Math.max(0, this.#reportedCallsFor(serviceHash) - serviceShare.own);
     }
     this.reported = load;
     this.#reportedAtMs = atMs;
-    this.#othersCalls = Math.max(0, load - this.own);
-    this.unexplained = Math.max(0, this.#othersCalls - this.assigned);
-    this.#weight = OTHERS_WEIGHT;
-    this.#estimate = 0;
+    this.#otherClientsCalls = Math.max(0, load - this.own);
+    this.unexplained = Math.max(0, this.#otherClientsCalls - this.assigned);
+    this.#reportWeight = OTHER_CLIENTS_WEIGHT;
+    this.#estimatedOtherLoad = 0;
     this.update();
   }
 
@@ -146,18 +151,19 @@ export class WorkerLoad {
   forgetReport(): void {
     this.reported = 0;
     this.#reportedAtMs = undefined;
-    this.#othersCalls = 0;
+    this.#otherClientsCalls = 0;
     this.unexplained = 0;
   }
 
   /**
-   * Reduces the weight of a report that is older than {@link FRESH_MS}, and makes up the difference
-   * with the average load of all workers.
+   * Reduces the weight of a report that is older than {@link REPORT_FRESH_MS}, and makes up the
+   * difference with the average load of all workers.
    */
   age(now: number, averageOthers: number): void {
     const ageMs = this.#reportedAtMs === undefined ? Number.POSITIVE_INFINITY : now - this.#reportedAtMs;
-    this.#weight = ageMs <= FRESH_MS ? OTHERS_WEIGHT : OTHERS_WEIGHT * 2 ** (1 - ageMs / FRESH_MS);
-    this.#estimate = (OTHERS_WEIGHT - this.#weight) * averageOthers;
+    this.#reportWeight =
+      ageMs <= REPORT_FRESH_MS ? OTHER_CLIENTS_WEIGHT : OTHER_CLIENTS_WEIGHT * 2 ** (1 - ageMs / REPORT_FRESH_MS);
+    this.#estimatedOtherLoad = (OTHER_CLIENTS_WEIGHT - this.#reportWeight) * averageOthers;
     this.update();
   }
 
@@ -170,8 +176,10 @@ export class WorkerLoad {
     const { worker } = this;
     const isFull = worker !== undefined && this.own - this.ownBeforeRestart >= worker.capacity;
     if (worker) {
-      const cost = roundToHalf(this.#weight * this.unexplained + this.#estimate + this.own + this.assigned);
-      worker.callsInFlight = this.#othersCalls + this.own;
+      const cost = roundToHalf(
+        this.#reportWeight * this.unexplained + this.#estimatedOtherLoad + this.own + this.assigned,
+      );
+      worker.callsInFlight = this.#otherClientsCalls + this.own;
       worker.cost = worker.capacity === Number.POSITIVE_INFINITY ? cost : cost / worker.capacity;
     }
     if (isFull === this.#isFull) return;
@@ -189,9 +197,9 @@ function roundToHalf(calls: number): number {
  * at the same moment that a worker is idle. If they took the report at face value, they would all
  * call that worker and overload it.
  */
-const OTHERS_WEIGHT = 0.5;
+const OTHER_CLIENTS_WEIGHT = 0.5;
 /**
  * How long a report keeps its full weight. This is longer than it takes to poll 256 workers in
  * turn.
  */
-const FRESH_MS = 6_000;
+const REPORT_FRESH_MS = 6_000;

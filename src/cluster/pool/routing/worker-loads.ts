@@ -30,13 +30,13 @@ export class WorkerLoads {
    * The loads by node id. A node that is no longer a worker keeps its entry while it has calls from
    * this process, because it may become a worker again.
    */
-  readonly #loads = new Map<string, WorkerLoad>();
-  readonly #assignments = new Queue<WorkerLoad>();
+  readonly #loadsByWorker = new Map<string, WorkerLoad>();
+  readonly #recentAssignments = new Queue<WorkerLoad>();
   /**
    * The worker that was chosen last. The choice becomes an assignment when the next worker is
    * chosen, unless this process calls the worker first.
    */
-  #lastChoice: WorkerLoad | undefined;
+  #lastChosenLoad: WorkerLoad | undefined;
   #maxAssignments = 64;
   /** The node ids of the workers whose tag `capacity` is used up by calls from this process. */
   readonly full: Set<string> = new Set();
@@ -68,17 +68,17 @@ export class WorkerLoads {
    * contains a report.
    */
   report(report: Omit<LoadReport, 'atMs'> & { readonly atMs: number | undefined }): void {
-    this.#loads.get(report.nodeId)?.report(report.load, report.atMs, report.serviceLoads);
+    this.#loadsByWorker.get(report.nodeId)?.report(report.load, report.atMs, report.serviceLoads);
   }
 
   /** Returns an object from which a worker's load can be read for each service. */
   of(nodeId: string): Pick<WorkerLoad, 'callsOf' | 'costOf'> | undefined {
-    return this.#loads.get(nodeId);
+    return this.#loadsByWorker.get(nodeId);
   }
 
   /** Whether this process has calls in flight at a node. */
   hasOwnCalls(nodeId: string): boolean {
-    return (this.#loads.get(nodeId)?.own ?? 0) > 0;
+    return (this.#loadsByWorker.get(nodeId)?.own ?? 0) > 0;
   }
 
   /**
@@ -86,9 +86,9 @@ export class WorkerLoads {
    */
   recordChoice(nodeId: string): void {
     this.#isInUse = true;
-    if (this.#lastChoice) this.#assignments.push(this.#lastChoice);
-    this.#lastChoice = this.#loads.get(nodeId);
-    this.#lastChoice?.addAssigned(1);
+    if (this.#lastChosenLoad) this.#recentAssignments.push(this.#lastChosenLoad);
+    this.#lastChosenLoad = this.#loadsByWorker.get(nodeId);
+    this.#lastChosenLoad?.addAssigned(1);
     this.#expireAssignments();
   }
 
@@ -99,14 +99,16 @@ export class WorkerLoads {
    */
   acquire(nodeId: string, service?: number): CallToken {
     const load =
-      this.#lastChoice?.nodeId === nodeId && this.#lastChoice.worker ? this.#lastChoice : this.#loadOf(nodeId);
-    if (load === this.#lastChoice) {
-      this.#lastChoice = undefined;
+      this.#lastChosenLoad?.nodeId === nodeId && this.#lastChosenLoad.worker
+        ? this.#lastChosenLoad
+        : this.#loadOf(nodeId);
+    if (load === this.#lastChosenLoad) {
+      this.#lastChosenLoad = undefined;
       load.assigned--;
     }
-    const share = load.shareOf(service);
-    load.addOwn(1, share);
-    return new OwnCall(load, share, this.#dropIfUnused);
+    const serviceShare = load.shareOf(service);
+    load.addOwn(1, serviceShare);
+    return new OwnCall(load, serviceShare, this.#dropIfUnused);
   }
 
   /**
@@ -118,24 +120,24 @@ export class WorkerLoads {
     if (this.#isInUse) this.#usedAtMs = now;
     this.#isInUse = false;
     if (now - this.#usedAtMs > IN_USE_MS) return [];
-    const loads = [...this.#loads.values()].filter(({ worker }) => worker);
-    const sum = (key: 'reported' | 'unexplained'): number => loads.reduce((total, load) => total + load[key], 0);
-    this.#maxAssignments = Math.min(Math.max(loads.length, sum('reported')), MAX_ASSIGNMENTS);
+    const loads = [...this.#loadsByWorker.values()].filter(({ worker }) => worker);
+    const sumOfLoads = (key: 'reported' | 'unexplained'): number => loads.reduce((total, load) => total + load[key], 0);
+    this.#maxAssignments = Math.min(Math.max(loads.length, sumOfLoads('reported')), MAX_ASSIGNMENTS);
     this.#expireAssignments();
-    const average = sum('unexplained') / loads.length;
-    for (const load of loads) load.age(now, average);
+    const averageUnexplained = sumOfLoads('unexplained') / loads.length;
+    for (const load of loads) load.age(now, averageUnexplained);
     return loads.flatMap(({ worker }) => worker?.nodeId ?? []);
   }
 
   #expireAssignments(): void {
-    while (this.#assignments.length > this.#maxAssignments) this.#assignments.shift()?.addAssigned(-1);
+    while (this.#recentAssignments.length > this.#maxAssignments) this.#recentAssignments.shift()?.addAssigned(-1);
   }
 
   #loadOf(nodeId: string): WorkerLoad {
-    let load = this.#loads.get(nodeId);
+    let load = this.#loadsByWorker.get(nodeId);
     if (!load) {
       load = new WorkerLoad(nodeId, (isFull) => this.#recordFull(nodeId, isFull));
-      this.#loads.set(nodeId, load);
+      this.#loadsByWorker.set(nodeId, load);
     }
     return load;
   }
@@ -146,7 +148,7 @@ export class WorkerLoads {
   }
 
   readonly #dropIfUnused = (load: WorkerLoad): void => {
-    if (!load.worker && load.own === 0) this.#loads.delete(load.nodeId);
+    if (!load.worker && load.own === 0) this.#loadsByWorker.delete(load.nodeId);
   };
 }
 
@@ -155,26 +157,26 @@ export class WorkerLoads {
  * V8's pretenuring: see `ItemResult` in `rpc/streams/message-reader.ts`.
  */
 class OwnCall implements CallToken {
-  readonly #restarts: number;
-  readonly #share: ServiceShare;
+  readonly #restartCount: number;
+  readonly #serviceShare: ServiceShare;
   readonly #onReleased: (load: WorkerLoad) => void;
-  #load: WorkerLoad | undefined;
+  #workerLoad: WorkerLoad | undefined;
 
   constructor(load: WorkerLoad, share: ServiceShare, onReleased: (load: WorkerLoad) => void) {
-    this.#restarts = load.restarts;
-    this.#share = share;
+    this.#restartCount = load.restarts;
+    this.#serviceShare = share;
     this.#onReleased = onReleased;
-    this.#load = load;
+    this.#workerLoad = load;
   }
 
   /** This is an arrow function because applications may pass `release` on as a callback. */
   readonly release = (): void => {
-    const load = this.#load;
-    if (load === undefined) return;
-    this.#load = undefined;
-    if (load.restarts !== this.#restarts) load.ownBeforeRestart--;
-    load.addOwn(-1, this.#share);
-    this.#onReleased(load);
+    const workerLoad = this.#workerLoad;
+    if (workerLoad === undefined) return;
+    this.#workerLoad = undefined;
+    if (workerLoad.restarts !== this.#restartCount) workerLoad.ownBeforeRestart--;
+    workerLoad.addOwn(-1, this.#serviceShare);
+    this.#onReleased(workerLoad);
   };
 }
 

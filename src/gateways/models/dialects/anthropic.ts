@@ -4,13 +4,13 @@ import { isFailureStatus } from '../responses/server-failure.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Anthropic's Messages API. */
-export const ANTHROPIC: Dialect = {
+export const ANTHROPIC_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages'] },
-  prepare: () => readNonResumable(STREAM),
+  prepare: () => readNonResumable(STREAM_FORMAT),
   errorBody,
 };
 
-const STREAM: StreamFormat = {
+const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
   preambleTypes: ['message_start', 'content_block_start'],
   isChunk: ({ type }) => type === 'content_block_delta',
@@ -25,9 +25,9 @@ function errorBody({ status, body }: OpenAiError): JsonObject {
 }
 
 /**
- * Converts the event in which a server reports its failure into an error event that Anthropic's
- * clients retry. Returns undefined if the event can be passed on unchanged. llama.cpp sends the
- * fields of its error without Anthropic's envelope, so the envelope is added here.
+ * Adds a retry hint (see {@link withRetryHint}) to the event in which a server reports its failure.
+ * Returns undefined if the event can be passed on unchanged. llama.cpp sends the fields of its
+ * error without Anthropic's envelope, so the envelope is added here.
  */
 function failureEvent(sent: JsonObject): string | undefined {
   const event = sent.error === undefined ? { type: 'error', error: sent } : sent;

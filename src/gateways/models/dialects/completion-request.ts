@@ -46,13 +46,17 @@ export class CompletionRequest {
    */
   continuationBody({ text, reasoning, tokens }: PartialCompletion): Buffer {
     if (text === '') return this.#body.bytes;
-    const counts = Object.fromEntries([
+    const remainingTokenLimits = Object.fromEntries([
       ...this.#maxTokenFields.map(([name, limit]) => [name, String(Math.max(1, limit - tokens))]),
       ...this.#minTokenFields.map(([name, minimum]) => [name, String(Math.max(0, minimum - tokens))]),
     ]);
-    const appended = (name: string, end: string): Buffer =>
+    const appendToField = (name: string, end: string): Buffer =>
       Buffer.concat([this.#body.unclosedValue(name) as Buffer, Buffer.from(end)]);
-    if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
+    if (!this.#isChat)
+      return this.#body.with({
+        ...remainingTokenLimits,
+        prompt: appendToField('prompt', JSON.stringify(text).slice(1)),
+      });
     // The reasoning is sent under two names, because vLLM reads `reasoning` and llama.cpp reads
     // `reasoning_content`. SGLang drops the reasoning of a continued message.
     const message = {
@@ -60,8 +64,13 @@ export class CompletionRequest {
       content: text,
       ...(reasoning !== '' && { reasoning, reasoning_content: reasoning }),
     };
-    const messages = appended('messages', `,${JSON.stringify(message)}]`);
-    return this.#body.with({ ...counts, messages, continue_final_message: 'true', add_generation_prompt: 'false' });
+    const messages = appendToField('messages', `,${JSON.stringify(message)}]`);
+    return this.#body.with({
+      ...remainingTokenLimits,
+      messages,
+      continue_final_message: 'true',
+      add_generation_prompt: 'false',
+    });
   }
 }
 

@@ -59,35 +59,35 @@ export class CompletionStream implements StreamReader {
   readonly #request: CompletionRequest;
   readonly #options: CompletionOptions;
   readonly #splitter = new EventSplitter();
-  readonly #sent: SentContent;
+  readonly #sentContent: SentContent;
   /** Set if this server continues a response that an earlier server started. */
   readonly #resumePoint: ResumePoint | undefined;
   /**
    * A template made from a recent event that contained only text. Later events that match the
    * template need not be parsed.
    */
-  #template: EventTemplate | undefined;
-  #held: Event[] = [];
-  #heldLength = 0;
+  #eventTemplate: EventTemplate | undefined;
+  #heldEvents: CompletionEvent[] = [];
+  #heldTextLength = 0;
   #holdsToolCall = false;
-  #finishedChoices = 0;
+  #finishedChoiceCount = 0;
   #hasUsage = false;
   /** Whether the client has received content from this server. */
   #hasContent = false;
-  #counts: Partial<TokenCounts> = {};
+  #tokenCounts: Partial<TokenCounts> = {};
   /** Whether `[DONE]` or an error event has been passed on to the client. */
   #isEnded = false;
 
   constructor(request: CompletionRequest, options: CompletionOptions, previous?: CompletionStream) {
     this.#request = request;
     this.#options = options;
-    this.#sent = { ...(previous ? previous.#sent : NOTHING_SENT) };
-    if (this.#sent.idFields === undefined) return;
-    if (isOnlyReasoning(this.#sent)) this.#sent = withAbandonedReasoning(this.#sent);
-    const { text, tokens } = partialCompletionOf(this.#sent);
-    const { reasoningTokens } = this.#sent;
+    this.#sentContent = { ...(previous ? previous.#sentContent : NOTHING_SENT) };
+    if (this.#sentContent.idFields === undefined) return;
+    if (isOnlyReasoning(this.#sentContent)) this.#sentContent = withAbandonedReasoning(this.#sentContent);
+    const { text, tokens } = partialCompletionOf(this.#sentContent);
+    const { reasoningTokens } = this.#sentContent;
     this.#resumePoint = {
-      sentWhitespace: this.#sent.text.slice(text.length),
+      sentWhitespace: this.#sentContent.text.slice(text.length),
       tokens,
       reasoningTokens,
       hasReachedMaxTokens: request.reachesMaxTokens(tokens),
@@ -95,13 +95,14 @@ export class CompletionStream implements StreamReader {
   }
 
   get isHolding(): boolean {
-    return this.#held.length > 0;
+    return this.#heldEvents.length > 0;
   }
 
   /** Whether the client has received everything that it asked for, except perhaps `[DONE]`. */
   get isComplete(): boolean {
     return (
-      this.#isEnded || (this.#finishedChoices >= this.#request.choices && (this.#hasUsage || !this.#request.wantsUsage))
+      this.#isEnded ||
+      (this.#finishedChoiceCount >= this.#request.choices && (this.#hasUsage || !this.#request.wantsUsage))
     );
   }
 
@@ -110,25 +111,25 @@ export class CompletionStream implements StreamReader {
    * counts as one token, which is too low if the server puts several tokens into a chunk.
    */
   get tokens(): Partial<TokenCounts> {
-    return { output: this.#sent.tokens, ...this.#counts };
+    return { output: this.#sentContent.tokens, ...this.#tokenCounts };
   }
 
   get chunks(): number {
-    return this.#sent.tokens + this.#sent.abandonedTokens;
+    return this.#sentContent.tokens + this.#sentContent.abandonedTokens;
   }
 
   get whyNotResumable(): string | undefined {
-    const { whyNotResumable, text } = this.#sent;
-    if (this.#finishedChoices > 0) return 'its end is missing';
+    const { whyNotResumable, text } = this.#sentContent;
+    if (this.#finishedChoiceCount > 0) return 'its end is missing';
     if (this.chunks === 0) return undefined;
     if (!this.#options.resumes) return 'the gateway runs without --resume';
-    if (whyNotResumable !== undefined || (isOnlyReasoning(this.#sent) && this.#request.choices === 1))
+    if (whyNotResumable !== undefined || (isOnlyReasoning(this.#sentContent) && this.#request.choices === 1))
       return whyNotResumable;
     return text.trimStart().startsWith('<think>') ? 'it has reasoning in its text' : this.#request.whyNotResumable;
   }
 
   resumeBody(): Buffer {
-    return this.#request.continuationBody(partialCompletionOf(this.#sent));
+    return this.#request.continuationBody(partialCompletionOf(this.#sentContent));
   }
 
   errorEvent(error: OpenAiError, response: UpstreamResponse | undefined): string {
@@ -136,36 +137,40 @@ export class CompletionStream implements StreamReader {
   }
 
   pass(bytes: Uint8Array): string {
-    let passed = '';
+    let passedText = '';
     for (const event of this.#splitter.split(bytes))
-      if (!this.#isEnded && !this.failure) passed += this.#passEvent(event);
-    if (this.#splitter.unfinished.length + this.#heldLength > this.#options.maxLength)
+      if (!this.#isEnded && !this.failure) passedText += this.#passEvent(event);
+    if (this.#splitter.unfinished.length + this.#heldTextLength > this.#options.maxLength)
       this.#failAsInvalid('sent an event without an end');
-    return passed;
+    return passedText;
   }
 
   end(): string {
     // The last event may lack the empty line that ends an event.
-    const data = dataOf(this.#splitter.unfinished)?.trim();
-    const last = data === '[DONE]' || parseJson(data ?? '') !== undefined ? this.pass(Buffer.from('\n\n')) : '';
-    if (this.#isEnded || this.failure) return last;
-    if (this.isComplete) return last + DONE;
+    const unfinishedData = dataOf(this.#splitter.unfinished)?.trim();
+    const lastEventText =
+      unfinishedData === '[DONE]' || parseJson(unfinishedData ?? '') !== undefined
+        ? this.pass(Buffer.from('\n\n'))
+        : '';
+    if (this.#isEnded || this.failure) return lastEventText;
+    if (this.isComplete) return lastEventText + DONE;
     this.failure = serverFailed('broke_off', 'ended its stream early');
-    return last;
+    return lastEventText;
   }
 
   #passEvent(text: string): string {
-    const content = this.#held.length === 0 && this.#finishedChoices === 0 ? this.#template?.match(text) : undefined;
+    const content =
+      this.#heldEvents.length === 0 && this.#finishedChoiceCount === 0 ? this.#eventTemplate?.match(text) : undefined;
     if (content === undefined) return this.#parseEvent(text);
     this.progress++;
-    this.#sent.tokens++;
+    this.#sentContent.tokens++;
     this.#recordText(content, content);
     return text;
   }
 
   #parseEvent(text: string): string {
     const data = isPing(text) ? undefined : dataOf(text);
-    if (data === undefined) return this.#passOther(text);
+    if (data === undefined) return this.#passOtherEvent(text);
     this.progress++;
     if (data.trimEnd() === '[DONE]') {
       this.#isEnded = true;
@@ -176,24 +181,28 @@ export class CompletionStream implements StreamReader {
     if (chunk.error || chunk.object === 'error') return this.#passError(data);
     this.failure = abortIn(chunk);
     if (this.failure) return '';
-    return this.#isHeld(chunk) ? this.#hold({ text, chunk }) : this.#releaseHeld() + this.#send({ text, chunk });
+    return this.#shouldHold(chunk)
+      ? this.#holdEvent({ text, chunk })
+      : this.#releaseHeld() + this.#sendEvent({ text, chunk });
   }
 
-  #isHeld(chunk: JsonObject): boolean {
+  #shouldHold(chunk: JsonObject): boolean {
     const choice = firstChoice(chunk);
     if (choice.finish_reason || chunk.prompt_progress) return false;
     const delta = deltaOf(choice);
     this.#holdsToolCall ||= hasItems(delta.tool_calls) && this.#options.resumes && this.whyNotResumable === undefined;
     if (this.#holdsToolCall) return true;
-    if (this.#sent.idFields !== undefined) return false;
+    if (this.#sentContent.idFields !== undefined) return false;
     return (
-      contentOf(choice) === '' && reasoningOf(delta) === '' && !OTHER_CONTENT.some(([name]) => hasItems(delta[name]))
+      contentOf(choice) === '' &&
+      reasoningOf(delta) === '' &&
+      !OTHER_CONTENT_FIELDS.some(([name]) => hasItems(delta[name]))
     );
   }
 
-  #hold(event: Event): string {
-    this.#held.push(event);
-    this.#heldLength += event.text.length;
+  #holdEvent(event: CompletionEvent): string {
+    this.#heldEvents.push(event);
+    this.#heldTextLength += event.text.length;
     return '';
   }
 
@@ -201,11 +210,11 @@ export class CompletionStream implements StreamReader {
    * Handles a ping, or an event without a `data` field. Comments are passed on because they keep
    * the connection open. Older builds of llama.cpp send errors in a field named `error`.
    */
-  #passOther(text: string): string {
+  #passOtherEvent(text: string): string {
     if (text.startsWith('error:')) return this.#passError(text.slice('error:'.length).trim());
     if (!/^\s*(?::|event:|id:|retry:|$)/u.test(text) && !isPing(text))
       return this.#failAsInvalid('sent something that is not a server-sent event');
-    return this.#sent.idFields === undefined ? this.#hold({ text, chunk: undefined }) : text;
+    return this.#sentContent.idFields === undefined ? this.#holdEvent({ text, chunk: undefined }) : text;
   }
 
   #passError(data: string): string {
@@ -223,18 +232,18 @@ export class CompletionStream implements StreamReader {
   }
 
   #releaseHeld(): string {
-    if (this.#held.length === 0) return '';
-    const held = this.#held;
-    this.#held = [];
-    this.#heldLength = 0;
+    if (this.#heldEvents.length === 0) return '';
+    const heldEvents = this.#heldEvents;
+    this.#heldEvents = [];
+    this.#heldTextLength = 0;
     this.#holdsToolCall = false;
-    return held.map((event) => this.#send(event)).join('');
+    return heldEvents.map((event) => this.#sendEvent(event)).join('');
   }
 
   /** Records that the client receives this event, and returns the text to send. */
-  #send({ text, chunk }: Event): string {
+  #sendEvent({ text, chunk }: CompletionEvent): string {
     if (chunk === undefined) return text;
-    const sent = this.#sent;
+    const sentContent = this.#sentContent;
     const choice = firstChoice(chunk);
     const delta = deltaOf(choice);
     const content = contentOf(choice);
@@ -242,21 +251,21 @@ export class CompletionStream implements StreamReader {
     if (this.#resumePoint && this.#resumePoint.tokens > 0 && reasoning !== '')
       return this.#failAsInvalid('continued the text as reasoning');
     if (this.#resumePoint) this.#rewriteResumedChunk(chunk, this.#resumePoint);
-    sent.idFields ??= { id: chunk.id, created: chunk.created };
-    const shown = contentOf(choice);
-    const otherContent = OTHER_CONTENT.find(([name]) => hasItems(delta[name]));
-    if (otherContent) sent.whyNotResumable ??= otherContent[1];
-    const isContent = shown !== '' || reasoning !== '' || otherContent !== undefined;
-    if (isContent) sent.tokens++;
+    sentContent.idFields ??= { id: chunk.id, created: chunk.created };
+    const visibleText = contentOf(choice);
+    const otherContent = OTHER_CONTENT_FIELDS.find(([name]) => hasItems(delta[name]));
+    if (otherContent) sentContent.whyNotResumable ??= otherContent[1];
+    const isContent = visibleText !== '' || reasoning !== '' || otherContent !== undefined;
+    if (isContent) sentContent.tokens++;
     this.#hasContent ||= isContent;
-    if (reasoning !== '') this.#recordReasoning(reasoning, shown === '' ? 1 : 0);
-    this.#recordText(shown, content);
+    if (reasoning !== '') this.#recordReasoning(reasoning, visibleText === '' ? 1 : 0);
+    this.#recordText(visibleText, content);
     if (Array.isArray(chunk.choices))
-      for (const each of chunk.choices) if (each?.finish_reason) this.#finishedChoices++;
-    if (this.#finishedChoices > 0) this.#recordCounts(chunk);
+      for (const anyChoice of chunk.choices) if (anyChoice?.finish_reason) this.#finishedChoiceCount++;
+    if (this.#finishedChoiceCount > 0) this.#recordTokenCounts(chunk);
     if (this.#resumePoint) return `data: ${JSON.stringify(chunk)}\n\n`;
-    if (shown !== '' && reasoning === '' && !otherContent && sent.tokens % TEMPLATE_INTERVAL === 2)
-      this.#template = EventTemplate.from(text, shown, contentIn);
+    if (visibleText !== '' && reasoning === '' && !otherContent && sentContent.tokens % TOKENS_PER_TEMPLATE === 2)
+      this.#eventTemplate = EventTemplate.from(text, visibleText, contentOfEvent);
     return text;
   }
 
@@ -265,23 +274,23 @@ export class CompletionStream implements StreamReader {
    * is the part of it that is passed on.
    */
   #recordText(shown: string, content: string): void {
-    const sent = this.#sent;
-    if (shown !== '') sent.trailingBlankTokens = content.trim() === '' ? sent.trailingBlankTokens + 1 : 0;
-    if (sent.text.length > this.#options.maxLength) sent.whyNotResumable ??= 'it is too long';
-    else if (this.#options.resumes) sent.text += shown;
+    const sentContent = this.#sentContent;
+    if (shown !== '') sentContent.trailingBlankTokens = content.trim() === '' ? sentContent.trailingBlankTokens + 1 : 0;
+    if (sentContent.text.length > this.#options.maxLength) sentContent.whyNotResumable ??= 'it is too long';
+    else if (this.#options.resumes) sentContent.text += shown;
   }
 
   #recordReasoning(reasoning: string, tokens: number): void {
-    const sent = this.#sent;
-    sent.reasoningTokens += tokens;
+    const sentContent = this.#sentContent;
+    sentContent.reasoningTokens += tokens;
     // A chat message can only express reasoning that precedes its text, so reasoning that follows
     // text cannot be handed to another server.
-    if (/\S/u.test(sent.text)) sent.whyNotResumable ??= 'it has reasoning after its text';
-    else if (sent.reasoning.length > this.#options.maxLength) sent.whyNotResumable ??= 'it is too long';
-    else if (this.#options.resumes) sent.reasoning += reasoning;
+    if (/\S/u.test(sentContent.text)) sentContent.whyNotResumable ??= 'it has reasoning after its text';
+    else if (sentContent.reasoning.length > this.#options.maxLength) sentContent.whyNotResumable ??= 'it is too long';
+    else if (this.#options.resumes) sentContent.reasoning += reasoning;
   }
 
-  #recordCounts(chunk: JsonObject): void {
+  #recordTokenCounts(chunk: JsonObject): void {
     const hasUsage = isObject(chunk.usage);
     if (this.#hasUsage && !hasUsage) return;
     this.#hasUsage = hasUsage;
@@ -290,17 +299,17 @@ export class CompletionStream implements StreamReader {
     // corrected for that, but counts from other fields, such as `timings`, still need the
     // correction.
     const resumePoint = hasUsage ? undefined : this.#resumePoint;
-    if (input !== undefined) this.#counts.input = resumePoint ? clientsPromptTokens(input, resumePoint) : input;
-    if (output !== undefined) this.#counts.output = output + (resumePoint?.tokens ?? 0);
+    if (input !== undefined) this.#tokenCounts.input = resumePoint ? clientsPromptTokens(input, resumePoint) : input;
+    if (output !== undefined) this.#tokenCounts.output = output + (resumePoint?.tokens ?? 0);
   }
 
   /** Rewrites a chunk from a resuming server so that the client sees one continuous response. */
   #rewriteResumedChunk(chunk: JsonObject, resumePoint: ResumePoint): void {
     const choice = firstChoice(chunk);
     const delta = deltaOf(choice);
-    Object.assign(chunk, this.#sent.idFields);
+    Object.assign(chunk, this.#sentContent.idFields);
     delete delta.role;
-    const restartsReasoning = this.#sent.abandonedTokens > 0 && this.#sent.reasoning === '';
+    const restartsReasoning = this.#sentContent.abandonedTokens > 0 && this.#sentContent.reasoning === '';
     for (const name of restartsReasoning ? REASONING_FIELDS : []) if (delta[name]) delta[name] = `\n\n${delta[name]}`;
     const content = contentOf(choice);
     if (content !== '') {
@@ -334,7 +343,7 @@ function toErrorEvent(data: string): string {
   return `data: ${toErrorBody(500, data).replace(/[\r\n]+/gu, ' ')}\n\n`;
 }
 
-interface Event {
+interface CompletionEvent {
   readonly text: string;
   /** Undefined for a comment or a ping. */
   readonly chunk: JsonObject | undefined;
@@ -357,7 +366,7 @@ function reasoningOf({ reasoning_content: content, reasoning }: JsonObject): str
   return String(content || reasoning || '');
 }
 
-function contentIn(event: string): string {
+function contentOfEvent(event: string): string {
   const chunk = parseJson(dataOf(event) ?? '');
   return isObject(chunk) ? contentOf(firstChoice(chunk)) : '';
 }
@@ -372,13 +381,13 @@ export const DONE = 'data: [DONE]\n\n';
  * wasted work if no two events of a server have the same form. The first attempt is made at the
  * second token, because the first token's event often also contains the role.
  */
-const TEMPLATE_INTERVAL = 16;
+const TOKENS_PER_TEMPLATE = 16;
 const REASONING_FIELDS = ['reasoning_content', 'reasoning'];
 /**
  * The fields of a delta other than text and reasoning. A response that contains such a field cannot
  * be resumed, for the reason given beside the field.
  */
-const OTHER_CONTENT: readonly (readonly [name: string, whyNotResumable: string])[] = [
+const OTHER_CONTENT_FIELDS: readonly (readonly [name: string, whyNotResumable: string])[] = [
   ['tool_calls', 'it has a tool call'],
   ['function_call', 'it has a tool call'],
   ['refusal', 'it is a refusal'],

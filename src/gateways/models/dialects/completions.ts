@@ -6,7 +6,7 @@ import { CompletionStream } from './completion-stream.ts';
 import { type Dialect, hasType, type ReadResponse } from './dialect.ts';
 
 /** OpenAI's chats, completions and embeddings. Their streams can be resumed. */
-export const COMPLETIONS: Dialect = {
+export const COMPLETIONS_DIALECT: Dialect = {
   prompt: { context: ['tools'], conversation: ['messages', 'prompt'] },
   prepare: (streamed) => readCompletion(streamed && new CompletionRequest(streamed.body, streamed.value)),
   errorBody: ({ body }) => body,

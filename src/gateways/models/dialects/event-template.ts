@@ -4,12 +4,12 @@
  * than parsing the JSON.
  */
 export class EventTemplate {
-  readonly #before: string;
-  readonly #after: string;
+  readonly #eventPrefix: string;
+  readonly #eventSuffix: string;
 
   private constructor(before: string, after: string) {
-    this.#before = before;
-    this.#after = after;
+    this.#eventPrefix = before;
+    this.#eventSuffix = after;
   }
 
   /**
@@ -17,26 +17,33 @@ export class EventTemplate {
    * uncertain. `parse` must return the content of an event.
    */
   static from(event: string, content: string, parse: (event: string) => string): EventTemplate | undefined {
-    const quoted = JSON.stringify(content);
-    const at = event.lastIndexOf(quoted);
-    if (at < 0) return undefined;
-    const before = event.slice(0, at + 1);
-    const after = event.slice(at + quoted.length - 1);
+    const quotedContent = JSON.stringify(content);
+    const contentOffset = event.lastIndexOf(quotedContent);
+    if (contentOffset < 0) return undefined;
+    const eventPrefix = event.slice(0, contentOffset + 1);
+    const eventSuffix = event.slice(contentOffset + quotedContent.length - 1);
     // Another field may have the same value as the content. To check that the gap is in the right
     // field, insert a different text and parse the result.
-    const probe = content === 'a' ? 'b' : 'a';
-    return parse(before + probe + after) === probe ? new EventTemplate(before, after) : undefined;
+    const probeContent = content === 'a' ? 'b' : 'a';
+    return parse(eventPrefix + probeContent + eventSuffix) === probeContent
+      ? new EventTemplate(eventPrefix, eventSuffix)
+      : undefined;
   }
 
   /** Returns the text in the gap, or undefined if the event must be parsed. */
   match(event: string): string | undefined {
-    const start = this.#before.length;
-    const end = event.length - this.#after.length;
-    if (end <= start || event.slice(0, start) !== this.#before || event.slice(end) !== this.#after) return undefined;
-    const content = event.slice(start, end);
-    return UNESCAPED.test(content) ? content : undefined;
+    const contentStart = this.#eventPrefix.length;
+    const contentEnd = event.length - this.#eventSuffix.length;
+    if (
+      contentEnd <= contentStart ||
+      event.slice(0, contentStart) !== this.#eventPrefix ||
+      event.slice(contentEnd) !== this.#eventSuffix
+    )
+      return undefined;
+    const content = event.slice(contentStart, contentEnd);
+    return ESCAPE_FREE_TEXT.test(content) ? content : undefined;
   }
 }
 
 /** Matches text whose characters need no escaping in a JSON string (RFC 8259, section 7). */
-const UNESCAPED = /^[ !#-[\]-\u{10ffff}]+$/u;
+const ESCAPE_FREE_TEXT = /^[ !#-[\]-\u{10ffff}]+$/u;

@@ -12,9 +12,9 @@ import { closingQuote } from '../responses/json-summary.ts';
 export class JsonBody {
   readonly bytes: Buffer;
   /** The byte range of each member's value, including the whitespace around the value. */
-  readonly #members = new Map<string, Range>();
+  readonly #memberRanges = new Map<string, ByteRange>();
   /** The edits that replace long strings and long lists of token ids with short placeholders. */
-  readonly #shortenings: Edit[] = [];
+  readonly #shorteningEdits: ByteEdit[] = [];
   /** The offsets of the commas that separate the items within the values of top-level members. */
   readonly #commaOffsets: number[] = [];
   /** The offset of the object's closing brace. */
@@ -23,7 +23,7 @@ export class JsonBody {
   /** @throws RpcError `INVALID_ARGUMENT` for nesting past the limit */
   constructor(bytes: Buffer) {
     this.bytes = bytes;
-    this.#scan();
+    this.#scanMembers();
   }
 
   /**
@@ -35,9 +35,9 @@ export class JsonBody {
   parseShortened(maxBytes: number): unknown {
     const { bytes } = this;
     const isShortened = bytes.length > PARSED_WHOLE_BYTES && isUtf8(bytes);
-    const rest = isShortened ? splice(bytes, this.#shortenings) : bytes;
-    if (rest.length <= maxBytes) return parseBody(rest).json;
-    const message = `The body has ${rest.length} bytes besides its long strings, and the gateway's heap allows ${maxBytes}: send less at once`;
+    const bytesToParse = isShortened ? applyEdits(bytes, this.#shorteningEdits) : bytes;
+    if (bytesToParse.length <= maxBytes) return parseBody(bytesToParse).json;
+    const message = `The body has ${bytesToParse.length} bytes besides its long strings, and the gateway's heap allows ${maxBytes}: send less at once`;
     throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message });
   }
 
@@ -47,9 +47,9 @@ export class JsonBody {
    * another type.
    */
   unclosedValue(name: string): Buffer | undefined {
-    const range = this.#members.get(name);
-    if (range === undefined) return undefined;
-    let { start, end } = range;
+    const valueRange = this.#memberRanges.get(name);
+    if (valueRange === undefined) return undefined;
+    let { start, end } = valueRange;
     while (isSpace(this.bytes[start])) start++;
     if (this.bytes[start] !== OPEN_BRACKET && this.bytes[start] !== QUOTE) return undefined;
     for (end--; isSpace(this.bytes[end]); ) end--;
@@ -65,10 +65,10 @@ export class JsonBody {
   items(name: string): Buffer[] {
     const unclosedValue = this.unclosedValue(name);
     if (unclosedValue === undefined) return [];
-    const start = unclosedValue.byteOffset - this.bytes.byteOffset;
-    const end = start + unclosedValue.length;
-    const boundaries = [start, ...this.#commaOffsets.filter((at) => at > start && at < end)];
-    return boundaries.map((at, index) => this.bytes.subarray(at + 1, boundaries[index + 1] ?? end));
+    const valueStart = unclosedValue.byteOffset - this.bytes.byteOffset;
+    const valueEnd = valueStart + unclosedValue.length;
+    const itemBoundaries = [valueStart, ...this.#commaOffsets.filter((at) => at > valueStart && at < valueEnd)];
+    return itemBoundaries.map((at, index) => this.bytes.subarray(at + 1, itemBoundaries[index + 1] ?? valueEnd));
   }
 
   /**
@@ -76,16 +76,16 @@ export class JsonBody {
    * Missing members are added. All other bytes stay unchanged.
    */
   with(values: Readonly<Record<string, string | Buffer>>): Buffer {
-    const edits = Object.entries(values).flatMap(([name, value]): Edit[] => {
-      const range = this.#members.get(name);
-      if (range !== undefined) return [[range, value]];
-      const end = { start: this.#closingBraceOffset, end: this.#closingBraceOffset };
+    const edits = Object.entries(values).flatMap(([name, value]): ByteEdit[] => {
+      const valueRange = this.#memberRanges.get(name);
+      if (valueRange !== undefined) return [[valueRange, value]];
+      const appendRange = { start: this.#closingBraceOffset, end: this.#closingBraceOffset };
       return [
-        [end, `,${JSON.stringify(name)}:`],
-        [end, value],
+        [appendRange, `,${JSON.stringify(name)}:`],
+        [appendRange, value],
       ];
     });
-    return splice(
+    return applyEdits(
       this.bytes,
       edits.sort(([a], [b]) => a.start - b.start),
     );
@@ -95,76 +95,81 @@ export class JsonBody {
    * Finds the offsets of members, items and long values. Validates only the nesting depth and the
    * number of members, not the syntax.
    */
-  #scan(): void {
+  #scanMembers(): void {
     const { bytes } = this;
-    let depth = 0;
-    let key: Range | undefined;
+    let nestingDepth = 0;
+    let key: ByteRange | undefined;
     let valueStart = 0;
-    for (let at = 0; at < bytes.length; at++) {
-      const byte = bytes[at];
+    for (let byteOffset = 0; byteOffset < bytes.length; byteOffset++) {
+      const byte = bytes[byteOffset];
       if (byte === QUOTE) {
-        const start = at;
-        at = closingQuote(bytes, at + 1);
-        if (at - start > LONG_BYTES && at < bytes.length)
-          this.#shortenings.push([{ start, end: at + 1 }, SHORT_STRING]);
-        if (depth === 1) key ??= { start, end: at + 1 };
+        const stringStart = byteOffset;
+        byteOffset = closingQuote(bytes, byteOffset + 1);
+        if (byteOffset - stringStart > LONG_VALUE_BYTES && byteOffset < bytes.length)
+          this.#shorteningEdits.push([{ start: stringStart, end: byteOffset + 1 }, STRING_PLACEHOLDER]);
+        if (nestingDepth === 1) key ??= { start: stringStart, end: byteOffset + 1 };
       } else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
-        if (++depth > MAX_DEPTH)
+        if (++nestingDepth > MAX_DEPTH)
           throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
-        if (byte === OPEN_BRACKET) this.#shortenTokenList(at);
-      } else if (depth > 1) {
-        if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
-        else if (byte === COMMA && depth === 2 && this.#commaOffsets.length < MAX_ITEMS) this.#commaOffsets.push(at);
-      } else if (byte === COLON) valueStart = at + 1;
+        if (byte === OPEN_BRACKET) this.#shortenTokenList(byteOffset);
+      } else if (nestingDepth > 1) {
+        if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) nestingDepth--;
+        else if (byte === COMMA && nestingDepth === 2 && this.#commaOffsets.length < MAX_INDEXED_ITEMS)
+          this.#commaOffsets.push(byteOffset);
+      } else if (byte === COLON) valueStart = byteOffset + 1;
       else if (byte === COMMA || byte === CLOSE_BRACE) {
-        if (key !== undefined) this.#recordMember(key, { start: valueStart, end: at });
+        if (key !== undefined) this.#recordMember(key, { start: valueStart, end: byteOffset });
         key = undefined;
-        this.#closingBraceOffset = at;
+        this.#closingBraceOffset = byteOffset;
       }
     }
   }
 
   #shortenTokenList(start: number): void {
     const { bytes } = this;
-    let at = start + 1;
-    while (isSpace(bytes[at])) at++;
-    const first = at;
-    while (isDigit(bytes[at]) || bytes[at] === COMMA || isSpace(bytes[at])) at++;
-    if (at - first > LONG_BYTES && bytes[at] === CLOSE_BRACKET)
-      this.#shortenings.push([{ start, end: at + 1 }, SHORT_LIST]);
+    let byteOffset = start + 1;
+    while (isSpace(bytes[byteOffset])) byteOffset++;
+    const firstItemOffset = byteOffset;
+    while (isDigit(bytes[byteOffset]) || bytes[byteOffset] === COMMA || isSpace(bytes[byteOffset])) byteOffset++;
+    if (byteOffset - firstItemOffset > LONG_VALUE_BYTES && bytes[byteOffset] === CLOSE_BRACKET)
+      this.#shorteningEdits.push([{ start, end: byteOffset + 1 }, LIST_PLACEHOLDER]);
   }
 
   /**
    * Records the range of a member's value. If a name occurs twice, the last member wins, as in
    * `JSON.parse`.
    */
-  #recordMember(key: Range, value: Range): void {
+  #recordMember(key: ByteRange, value: ByteRange): void {
     if (key.end - key.start > MAX_NAME_BYTES) return;
-    const text = this.bytes.toString('latin1', key.start + 1, key.end - 1);
-    const name = text.replace(/\\u([\da-f]{4})/giu, (_, code: string) =>
+    const keyText = this.bytes.toString('latin1', key.start + 1, key.end - 1);
+    const name = keyText.replace(/\\u([\da-f]{4})/giu, (_, code: string) =>
       String.fromCharCode(Number.parseInt(code, 16)),
     );
-    if (this.#members.size < MAX_MEMBERS || this.#members.has(name)) this.#members.set(name, value);
-    else throw new RpcError('INVALID_ARGUMENT', `The body has more than ${MAX_MEMBERS} parameters`);
+    if (this.#memberRanges.size < MAX_OBJECT_MEMBERS || this.#memberRanges.has(name))
+      this.#memberRanges.set(name, value);
+    else throw new RpcError('INVALID_ARGUMENT', `The body has more than ${MAX_OBJECT_MEMBERS} parameters`);
   }
 }
 
-interface Range {
+interface ByteRange {
   readonly start: number;
   readonly end: number;
 }
 
-type Edit = readonly [range: Range, replacement: string | Buffer];
+type ByteEdit = readonly [range: ByteRange, replacement: string | Buffer];
 
 /** Returns a copy of the bytes with the edits applied. `edits` must be sorted by offset. */
-function splice(bytes: Buffer, edits: readonly Edit[]): Buffer {
+function applyEdits(bytes: Buffer, edits: readonly ByteEdit[]): Buffer {
   const parts: Buffer[] = [];
-  let at = 0;
+  let byteOffset = 0;
   for (const [{ start, end }, replacement] of edits) {
-    parts.push(bytes.subarray(at, start), typeof replacement === 'string' ? Buffer.from(replacement) : replacement);
-    at = end;
+    parts.push(
+      bytes.subarray(byteOffset, start),
+      typeof replacement === 'string' ? Buffer.from(replacement) : replacement,
+    );
+    byteOffset = end;
   }
-  return Buffer.concat([...parts, bytes.subarray(at)]);
+  return Buffer.concat([...parts, bytes.subarray(byteOffset)]);
 }
 
 function isDigit(byte = 0): boolean {
@@ -176,9 +181,9 @@ function isSpace(byte: number | undefined): boolean {
 }
 
 const PARSED_WHOLE_BYTES = 16_384;
-const LONG_BYTES = 1_024;
-const SHORT_LIST = Buffer.from('[0]');
-const SHORT_STRING = Buffer.from('"-"');
+const LONG_VALUE_BYTES = 1_024;
+const LIST_PLACEHOLDER = Buffer.from('[0]');
+const STRING_PLACEHOLDER = Buffer.from('"-"');
 /**
  * Members with longer names are ignored, because the gateway never reads or changes such a member.
  */
@@ -187,6 +192,6 @@ const MAX_NAME_BYTES = 256;
  * The maximum number of item boundaries that are recorded for a body. The remaining items of a list
  * are treated as a single item.
  */
-const MAX_ITEMS = 10_000;
-const MAX_MEMBERS = 1_000;
+const MAX_INDEXED_ITEMS = 10_000;
+const MAX_OBJECT_MEMBERS = 1_000;
 const [QUOTE, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('",:{}[]');

@@ -2,9 +2,9 @@ import type { StreamFormat } from '../responses/passed-stream.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** llama.cpp's native `/completion` and `/infill` routes, which code editors use. */
-export const LLAMA_CPP: Dialect = {
+export const LLAMA_CPP_DIALECT: Dialect = {
   prompt: { context: ['input_extra'], conversation: ['input_prefix', 'prompt'] },
-  prepare: () => readNonResumable(STREAM),
+  prepare: () => readNonResumable(STREAM_FORMAT),
   errorBody: ({ body }) => body,
 };
 
@@ -12,7 +12,7 @@ export const LLAMA_CPP: Dialect = {
  * This format has no `isLast`, because `stop: true` does not mark the last event: a request with
  * several prompts gets such an event for each prompt.
  */
-const STREAM: StreamFormat = {
+const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
   isChunk: ({ stop }) => stop === false,
   errorEvent: ({ body }) => `data: ${JSON.stringify(body)}\n\n`,

@@ -22,8 +22,8 @@ export interface ModelBody {
 export function readModelBody(bytes: Buffer, contentType: string | undefined, maxParsedBytes: number): ModelBody {
   const form = formOf(bytes, contentType);
   if (form !== undefined) {
-    const stream = form.read('stream')?.toLowerCase();
-    return { model: form.read('model'), stream: stream === undefined ? undefined : stream === 'true' };
+    const streamField = form.read('stream')?.toLowerCase();
+    return { model: form.read('model'), stream: streamField === undefined ? undefined : streamField === 'true' };
   }
   const body = new JsonBody(bytes);
   const value = body.parseShortened(maxParsedBytes);
@@ -41,15 +41,15 @@ export function withModel(bytes: Buffer, contentType: string | undefined, model:
 }
 
 function formOf(bytes: Buffer, contentType = ''): Form | undefined {
-  const [, quoted, boundary = quoted] =
+  const [, quotedBoundary, boundary = quotedBoundary] =
     /^multipart\/form-data\s*;.*?\bboundary=(?:"([^"]+)"|([^\s;]+))/iu.exec(contentType) ?? [];
-  if (boundary !== undefined) return new Form(bytes, (name) => findPart(bytes, boundary, name), false);
+  if (boundary !== undefined) return new Form(bytes, (name) => findMultipartField(bytes, boundary, name), false);
   // By default, curl labels every body as a URL-encoded form, even JSON. So the body must also
   // start like a form to be treated as one.
   const isForm =
     /^application\/x-www-form-urlencoded/iu.test(contentType) &&
     /^[\w.%[\]-]+=/u.test(bytes.toString('latin1', 0, 200));
-  return isForm ? new Form(bytes, (name) => findPair(bytes, name), true) : undefined;
+  return isForm ? new Form(bytes, (name) => findUrlEncodedField(bytes, name), true) : undefined;
 }
 
 /**
@@ -58,27 +58,27 @@ function formOf(bytes: Buffer, contentType = ''): Form | undefined {
  */
 class Form {
   readonly #bytes: Buffer;
-  readonly #find: (name: string) => ByteRange | undefined;
-  readonly #isEncoded: boolean;
+  readonly #findField: (name: string) => ByteRange | undefined;
+  readonly #isUrlEncoded: boolean;
 
   constructor(bytes: Buffer, find: (name: string) => ByteRange | undefined, isEncoded: boolean) {
     this.#bytes = bytes;
-    this.#find = find;
-    this.#isEncoded = isEncoded;
+    this.#findField = find;
+    this.#isUrlEncoded = isEncoded;
   }
 
   read(name: string): string | undefined {
-    const [start, end] = this.#find(name) ?? [];
-    if (start === undefined || end === undefined) return undefined;
-    const text = this.#bytes.toString('utf8', start, Math.min(end, start + MAX_FIELD_BYTES));
-    return this.#isEncoded ? (new URLSearchParams(`field=${text}`).get('field') as string) : text;
+    const [valueStart, valueEnd] = this.#findField(name) ?? [];
+    if (valueStart === undefined || valueEnd === undefined) return undefined;
+    const fieldText = this.#bytes.toString('utf8', valueStart, Math.min(valueEnd, valueStart + MAX_FIELD_BYTES));
+    return this.#isUrlEncoded ? (new URLSearchParams(`field=${fieldText}`).get('field') as string) : fieldText;
   }
 
   withModel(model: string): Buffer {
-    const [start, end] = this.#find('model') ?? [];
-    if (start === undefined) return this.#bytes;
-    const value = Buffer.from(this.#isEncoded ? encodeURIComponent(model) : model);
-    return Buffer.concat([this.#bytes.subarray(0, start), value, this.#bytes.subarray(end)]);
+    const [modelStart, modelEnd] = this.#findField('model') ?? [];
+    if (modelStart === undefined) return this.#bytes;
+    const value = Buffer.from(this.#isUrlEncoded ? encodeURIComponent(model) : model);
+    return Buffer.concat([this.#bytes.subarray(0, modelStart), value, this.#bytes.subarray(modelEnd)]);
   }
 }
 
@@ -88,26 +88,33 @@ type ByteRange = readonly [start: number, end: number];
  * Returns the byte range of a field's value in a multipart form (RFC 7578). The search continues
  * past files, because a field may come after a file.
  */
-function findPart(bytes: Buffer, boundary: string, name: string): ByteRange | undefined {
-  const disposition = new RegExp(`^content-disposition: *form-data *; *name=(?:"${name}"|${name}) *$`, 'imu');
-  for (let at = bytes.indexOf(`--${boundary}`), parts = 0; at >= 0 && parts < MAX_PARTS; parts++) {
-    const end = bytes.indexOf(`\r\n--${boundary}`, at + 1);
-    const headLength = bytes.subarray(at, Math.min(at + MAX_FIELD_BYTES, end + 2)).indexOf('\r\n\r\n');
-    if (end < 0) return undefined;
-    const start = Math.min(at + headLength + 4, end);
-    if (headLength >= 0 && disposition.test(bytes.toString('latin1', at, at + headLength))) return [start, end];
-    at = end + 2;
+function findMultipartField(bytes: Buffer, boundary: string, name: string): ByteRange | undefined {
+  const dispositionPattern = new RegExp(`^content-disposition: *form-data *; *name=(?:"${name}"|${name}) *$`, 'imu');
+  for (
+    let partOffset = bytes.indexOf(`--${boundary}`), partCount = 0;
+    partOffset >= 0 && partCount < MAX_FORM_PARTS;
+    partCount++
+  ) {
+    const partEnd = bytes.indexOf(`\r\n--${boundary}`, partOffset + 1);
+    const headLength = bytes
+      .subarray(partOffset, Math.min(partOffset + MAX_FIELD_BYTES, partEnd + 2))
+      .indexOf('\r\n\r\n');
+    if (partEnd < 0) return undefined;
+    const valueStart = Math.min(partOffset + headLength + 4, partEnd);
+    if (headLength >= 0 && dispositionPattern.test(bytes.toString('latin1', partOffset, partOffset + headLength)))
+      return [valueStart, partEnd];
+    partOffset = partEnd + 2;
   }
   return undefined;
 }
 
-function findPair(bytes: Buffer, name: string): ByteRange | undefined {
-  const isFirst = bytes.toString('latin1', 0, name.length + 1) === `${name}=`;
-  const at = isFirst ? 0 : bytes.indexOf(`&${name}=`) + 1;
-  if (at === 0 && !isFirst) return undefined;
-  const end = bytes.indexOf('&', at);
-  return [at + name.length + 1, end < 0 ? bytes.length : end];
+function findUrlEncodedField(bytes: Buffer, name: string): ByteRange | undefined {
+  const isFirstField = bytes.toString('latin1', 0, name.length + 1) === `${name}=`;
+  const fieldOffset = isFirstField ? 0 : bytes.indexOf(`&${name}=`) + 1;
+  if (fieldOffset === 0 && !isFirstField) return undefined;
+  const valueEnd = bytes.indexOf('&', fieldOffset);
+  return [fieldOffset + name.length + 1, valueEnd < 0 ? bytes.length : valueEnd];
 }
 
 const MAX_FIELD_BYTES = 4_096;
-const MAX_PARTS = 1_000;
+const MAX_FORM_PARTS = 1_000;

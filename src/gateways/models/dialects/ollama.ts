@@ -5,9 +5,9 @@ import type { StreamFormat } from '../responses/passed-stream.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Ollama's native API, under `/api`. */
-export const OLLAMA: Dialect = {
+export const OLLAMA_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readNonResumable(STREAM),
+  prepare: () => readNonResumable(STREAM_FORMAT),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
 
@@ -17,7 +17,7 @@ export const OLLAMA: Dialect = {
  * without one.
  */
 export function toOllamaModel({ name, details: { created } }: ListedModel): JsonObject {
-  const seconds = typeof created === 'number' && created > 0 && created < 1e11 ? created : 0;
+  const createdSeconds = typeof created === 'number' && created > 0 && created < 1e11 ? created : 0;
   const details = {
     parent_model: '',
     format: '',
@@ -29,19 +29,19 @@ export function toOllamaModel({ name, details: { created } }: ListedModel): Json
   return {
     name,
     model: name,
-    modified_at: new Date(1_000 * seconds).toISOString(),
+    modified_at: new Date(1_000 * createdSeconds).toISOString(),
     size: 0,
     digest: createHash('sha256').update(name).digest('hex'),
     details,
   };
 }
 
-const STREAM: StreamFormat = {
+const STREAM_FORMAT: StreamFormat = {
   contentType: 'application/x-ndjson',
   // Ollama's error events have no code. Ollama reports a bad request through the HTTP status, so an
   // error event always means that the server has failed.
   errorCode: 500,
   isChunk: ({ done }) => done === false,
   isLast: ({ done }) => done === true,
-  errorEvent: (error) => `${JSON.stringify(OLLAMA.errorBody(error))}\n`,
+  errorEvent: (error) => `${JSON.stringify(OLLAMA_DIALECT.errorBody(error))}\n`,
 };

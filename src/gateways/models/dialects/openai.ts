@@ -7,10 +7,13 @@ import { type Dialect, readNonResumable } from './dialect.ts';
  * OpenAI's routes for audio and images, and routes in the same style that model servers add, such
  * as reranking.
  */
-export const OPENAI: Dialect = { prepare: () => readNonResumable(STREAM), errorBody: ({ body }) => body };
+export const OPENAI_DIALECT: Dialect = {
+  prepare: () => readNonResumable(STREAM_FORMAT),
+  errorBody: ({ body }) => body,
+};
 
 /** OpenAI's Responses API. */
-export const RESPONSES: Dialect = {
+export const RESPONSES_DIALECT: Dialect = {
   prompt: {
     context: ['tools', 'instructions'],
     conversation: ['input'],
@@ -28,14 +31,14 @@ export function toOpenAiModel({ name, details }: ListedModel): JsonObject {
   return { object: 'model', created: 0, owned_by: 'rpcnet', ...details, id: name };
 }
 
-const STREAM: StreamFormat = {
+const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
   isChunk: ({ type }) => String(type).endsWith('delta'),
   errorEvent: ({ body }) => `data: ${JSON.stringify(body)}\n\n`,
 };
 
 const RESPONSES_STREAM: StreamFormat = {
-  ...STREAM,
+  ...STREAM_FORMAT,
   preambleTypes: [
     'response.created',
     'response.queued',

@@ -30,40 +30,40 @@ export function readPrompt(
   member: string,
   format: PromptFormat,
 ): Prompt {
-  const context = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
+  const contextItems = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
   const messages: readonly unknown[] = Array.isArray(value[member]) ? value[member] : [];
   // The prompt is a plain text or a list of token ids, so it has no messages.
   if (!isObject(messages[0]))
     return {
-      ...hashPrompt([...context, body.unclosedValue(member) as Buffer], [], crc32),
+      ...hashPrompt([...contextItems, body.unclosedValue(member) as Buffer], [], crc32),
       minCacheLength: MIN_CACHE_BYTES,
     };
-  const items = body.items(member).map(withoutCacheControl);
-  const endOffsets = [context.reduce((sum, { length }) => sum + length, 0)];
-  for (const { length } of items) endOffsets.push((endOffsets.at(-1) as number) + length);
-  const prompt = hashPrompt(
-    [...context, ...items],
-    [...new Set(endOffsets.slice(-TAIL_MESSAGES))].filter(Boolean),
+  const conversationItems = body.items(member).map(withoutCacheControl);
+  const endOffsets = [contextItems.reduce((sum, { length }) => sum + length, 0)];
+  for (const { length } of conversationItems) endOffsets.push((endOffsets.at(-1) as number) + length);
+  const hashedPrompt = hashPrompt(
+    [...contextItems, ...conversationItems],
+    [...new Set(endOffsets.slice(-TAIL_MESSAGE_COUNT))].filter(Boolean),
     crc32,
   );
   const replyFlags = messages
-    .slice(0, items.length)
+    .slice(0, conversationItems.length)
     .map((each) => isObject(each) && (each.role === 'assistant' || format.isReply?.(each)));
   const isQuestion = (_: unknown, at: number): boolean =>
     !replyFlags[at] && replyFlags[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';
-  const [first, last] = [replyFlags.findIndex(isQuestion), replyFlags.findLastIndex(isQuestion)];
+  const [firstQuestion, lastQuestion] = [replyFlags.findIndex(isQuestion), replyFlags.findLastIndex(isQuestion)];
   // The previous turn's server is not expected to have the whole of that turn's question in its
   // cache, because clients edit a question once it is no longer the newest. For example, they
   // remove the search results that they had inserted.
-  const [start = 0, end = 0] = last < 0 ? [] : endOffsets.slice(last);
-  const earlierLength = first === last ? (start + end) / 2 : start;
-  const minCacheLength = last < 0 ? MIN_CACHE_BYTES : 0;
+  const [start = 0, end = 0] = lastQuestion < 0 ? [] : endOffsets.slice(lastQuestion);
+  const earlierLength = firstQuestion === lastQuestion ? (start + end) / 2 : start;
+  const minCacheLength = lastQuestion < 0 ? MIN_CACHE_BYTES : 0;
   return {
-    ...prompt,
+    ...hashedPrompt,
     earlierLength,
     minCacheLength,
-    key: crc32(textOf(items.at(first) as Buffer)),
-    keyEnd: endOffsets[first + 1] as number,
+    key: crc32(textOf(conversationItems.at(firstQuestion) as Buffer)),
+    keyEnd: endOffsets[firstQuestion + 1] as number,
   };
 }
 
@@ -73,7 +73,7 @@ export function readPrompt(
  */
 function withoutCacheControl(item: Buffer): Buffer {
   return item.includes('cache_control"')
-    ? Buffer.from(item.toString('latin1').replace(CACHE_CONTROL, ''), 'latin1')
+    ? Buffer.from(item.toString('latin1').replace(CACHE_CONTROL_PATTERN, ''), 'latin1')
     : item;
 }
 
@@ -88,12 +88,12 @@ function textOf(item: Buffer): string | Buffer {
     : item;
 }
 
-const CACHE_CONTROL = /,\s{0,80}"cache_control": ?\{[^{}]*\}|"cache_control": ?\{[^{}]*\},\s*/gu;
+const CACHE_CONTROL_PATTERN = /,\s{0,80}"cache_control": ?\{[^{}]*\}|"cache_control": ?\{[^{}]*\},\s*/gu;
 /**
  * For a new conversation, a cached prefix shorter than this is ignored. New conversations all start
  * alike, with a role and some common words. Such a short match saves no time, and would send all
  * new conversations to one server.
  */
 const MIN_CACHE_BYTES = 1_024;
-const TAIL_MESSAGES = 48;
+const TAIL_MESSAGE_COUNT = 48;
 const MAX_PARSED_BYTES = 65_536;

@@ -96,25 +96,26 @@ export interface ResumePoint {
  * text is output.
  */
 export function joinUsage(usage: JsonObject, resumePoint: ResumePoint): JsonObject {
-  const prompt = clientsPromptTokens(Number(usage.prompt_tokens ?? 0), resumePoint);
-  const completion = resumePoint.tokens + (resumePoint.hasReachedMaxTokens ? 0 : Number(usage.completion_tokens ?? 0));
-  const joined: JsonObject = {
+  const promptTokens = clientsPromptTokens(Number(usage.prompt_tokens ?? 0), resumePoint);
+  const completionTokens =
+    resumePoint.tokens + (resumePoint.hasReachedMaxTokens ? 0 : Number(usage.completion_tokens ?? 0));
+  const joinedUsage: JsonObject = {
     ...usage,
-    prompt_tokens: prompt,
-    completion_tokens: completion,
-    total_tokens: prompt + completion,
+    prompt_tokens: promptTokens,
+    completion_tokens: completionTokens,
+    total_tokens: promptTokens + completionTokens,
   };
   const { prompt_tokens_details: promptDetails, completion_tokens_details: completionDetails } = usage;
   // The server's cache may also have held the text that was generated earlier. That text is not
   // part of the client's prompt, so the count is capped at the prompt's length.
-  if (isObject(promptDetails) && Number(promptDetails.cached_tokens) > prompt)
-    joined.prompt_tokens_details = { ...promptDetails, cached_tokens: prompt };
-  if (resumePoint.reasoningTokens === 0) return joined;
+  if (isObject(promptDetails) && Number(promptDetails.cached_tokens) > promptTokens)
+    joinedUsage.prompt_tokens_details = { ...promptDetails, cached_tokens: promptTokens };
+  if (resumePoint.reasoningTokens === 0) return joinedUsage;
   if (isObject(completionDetails))
-    joined.completion_tokens_details = { ...completionDetails, reasoning_tokens: resumePoint.reasoningTokens };
+    joinedUsage.completion_tokens_details = { ...completionDetails, reasoning_tokens: resumePoint.reasoningTokens };
   // SGLang reports the reasoning tokens at the top level of `usage`.
-  if (typeof usage.reasoning_tokens === 'number') joined.reasoning_tokens = resumePoint.reasoningTokens;
-  return joined;
+  if (typeof usage.reasoning_tokens === 'number') joinedUsage.reasoning_tokens = resumePoint.reasoningTokens;
+  return joinedUsage;
 }
 
 /**

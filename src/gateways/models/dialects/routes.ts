@@ -1,12 +1,12 @@
 // The table of inference routes, for which the request's `model` selects the server. Routes that
 // administer a server, such as vLLM's `/v1/load_lora_adapter` or Ollama's `/api/pull`, are not
 // included.
-import { ANTHROPIC } from './anthropic.ts';
-import { COMPLETIONS } from './completions.ts';
+import { ANTHROPIC_DIALECT } from './anthropic.ts';
+import { COMPLETIONS_DIALECT } from './completions.ts';
 import type { Dialect } from './dialect.ts';
-import { LLAMA_CPP } from './llama-cpp.ts';
-import { OLLAMA } from './ollama.ts';
-import { OPENAI, RESPONSES } from './openai.ts';
+import { LLAMA_CPP_DIALECT } from './llama-cpp.ts';
+import { OLLAMA_DIALECT } from './ollama.ts';
+import { OPENAI_DIALECT, RESPONSES_DIALECT } from './openai.ts';
 
 /** What a gateway needs to know of an inference route. */
 export interface InferenceRoute {
@@ -26,22 +26,26 @@ export interface InferenceRoute {
 
 export const CHAT_PATH = '/v1/chat/completions';
 
-export const ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, InferenceRoute>([
-  [CHAT_PATH, { dialect: COMPLETIONS, fillsPrefixCache: true }],
-  ['/v1/completions', { dialect: COMPLETIONS, fillsPrefixCache: true }],
-  ['/v1/embeddings', { dialect: COMPLETIONS }],
-  ['/v1/responses', { dialect: RESPONSES, fillsPrefixCache: true }],
-  ['/v1/messages', { dialect: ANTHROPIC, fillsPrefixCache: true }],
-  ['/v1/messages/count_tokens', { dialect: ANTHROPIC, isSlotless: true }],
-  ...['/v1/rerank', '/v1/reranking', '/v2/rerank', '/rerank'].map((path) => [path, { dialect: OPENAI }] as const),
-  ['/tokenize', { dialect: OPENAI, isSlotless: true }],
-  ['/detokenize', { dialect: OPENAI, isSlotless: true }],
-  ...['transcriptions', 'translations', 'speech'].map((name) => [`/v1/audio/${name}`, { dialect: OPENAI }] as const),
-  ...['generations', 'edits', 'variations'].map((name) => [`/v1/images/${name}`, { dialect: OPENAI }] as const),
-  ['/api/chat', { dialect: OLLAMA, streamsByDefault: true, fillsPrefixCache: true }],
-  ['/api/generate', { dialect: OLLAMA, streamsByDefault: true, fillsPrefixCache: true }],
-  ['/api/embed', { dialect: OLLAMA }],
-  ['/api/embeddings', { dialect: OLLAMA }],
+export const INFERENCE_ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, InferenceRoute>([
+  [CHAT_PATH, { dialect: COMPLETIONS_DIALECT, fillsPrefixCache: true }],
+  ['/v1/completions', { dialect: COMPLETIONS_DIALECT, fillsPrefixCache: true }],
+  ['/v1/embeddings', { dialect: COMPLETIONS_DIALECT }],
+  ['/v1/responses', { dialect: RESPONSES_DIALECT, fillsPrefixCache: true }],
+  ['/v1/messages', { dialect: ANTHROPIC_DIALECT, fillsPrefixCache: true }],
+  ['/v1/messages/count_tokens', { dialect: ANTHROPIC_DIALECT, isSlotless: true }],
+  ...['/v1/rerank', '/v1/reranking', '/v2/rerank', '/rerank'].map(
+    (path) => [path, { dialect: OPENAI_DIALECT }] as const,
+  ),
+  ['/tokenize', { dialect: OPENAI_DIALECT, isSlotless: true }],
+  ['/detokenize', { dialect: OPENAI_DIALECT, isSlotless: true }],
+  ...['transcriptions', 'translations', 'speech'].map(
+    (name) => [`/v1/audio/${name}`, { dialect: OPENAI_DIALECT }] as const,
+  ),
+  ...['generations', 'edits', 'variations'].map((name) => [`/v1/images/${name}`, { dialect: OPENAI_DIALECT }] as const),
+  ['/api/chat', { dialect: OLLAMA_DIALECT, streamsByDefault: true, fillsPrefixCache: true }],
+  ['/api/generate', { dialect: OLLAMA_DIALECT, streamsByDefault: true, fillsPrefixCache: true }],
+  ['/api/embed', { dialect: OLLAMA_DIALECT }],
+  ['/api/embeddings', { dialect: OLLAMA_DIALECT }],
 ]);
 
 /**
@@ -49,11 +53,11 @@ export const ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, Infer
  * `--path`). A server that does so may use the path for something else.
  */
 export const OVERRIDABLE_ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, InferenceRoute>([
-  ['/api/show', { dialect: OLLAMA, modelAlias: 'name', isSlotless: true }],
-  ['/v1/responses/input_tokens', { dialect: OPENAI, isSlotless: true }],
-  ['/v1/chat/completions/input_tokens', { dialect: OPENAI, isSlotless: true }],
-  ['/completion', { dialect: LLAMA_CPP, fillsPrefixCache: true }],
-  ['/infill', { dialect: LLAMA_CPP, fillsPrefixCache: true }],
+  ['/api/show', { dialect: OLLAMA_DIALECT, modelAlias: 'name', isSlotless: true }],
+  ['/v1/responses/input_tokens', { dialect: OPENAI_DIALECT, isSlotless: true }],
+  ['/v1/chat/completions/input_tokens', { dialect: OPENAI_DIALECT, isSlotless: true }],
+  ['/completion', { dialect: LLAMA_CPP_DIALECT, fillsPrefixCache: true }],
+  ['/infill', { dialect: LLAMA_CPP_DIALECT, fillsPrefixCache: true }],
 ]);
 
 /**
@@ -68,7 +72,7 @@ export const DEFAULT_PATHS = 'default';
 /** Returns the list with {@link DEFAULT_PATHS} replaced by the paths that it stands for. */
 export function expandPaths(paths: readonly string[]): readonly string[] {
   return paths.flatMap((path) =>
-    path === DEFAULT_PATHS ? [...ROUTES.keys(), ...OVERRIDABLE_ROUTES.keys(), STORED_RESPONSE_PATH] : [path],
+    path === DEFAULT_PATHS ? [...INFERENCE_ROUTES.keys(), ...OVERRIDABLE_ROUTES.keys(), STORED_RESPONSE_PATH] : [path],
   );
 }
 
@@ -77,12 +81,12 @@ export function expandPaths(paths: readonly string[]): readonly string[] {
  * servers that have models, so workers never announce them in a path tag.
  */
 export function needsModels(path: string): boolean {
-  return ROUTES.get(path)?.dialect === COMPLETIONS;
+  return INFERENCE_ROUTES.get(path)?.dialect === COMPLETIONS_DIALECT;
 }
 
 /** Returns the dialect in which errors for a path are formatted, even if the path is unknown. */
 export function dialectOf(path: string): Dialect {
-  return ROUTES.get(path)?.dialect ?? (path.startsWith('/api/') ? OLLAMA : OPENAI);
+  return INFERENCE_ROUTES.get(path)?.dialect ?? (path.startsWith('/api/') ? OLLAMA_DIALECT : OPENAI_DIALECT);
 }
 
 /**

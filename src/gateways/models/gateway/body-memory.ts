@@ -29,22 +29,22 @@ export class BodyMemory {
    * values together can take four times that size.
    */
   readonly maxParsedBytes: number;
-  readonly #small: RequestMemory;
-  readonly #large: RequestMemory;
+  readonly #smallBodyBudget: RequestMemory;
+  readonly #largeBodyBudget: RequestMemory;
   /**
    * The budget for the first MiB of each body without a `Content-Length`, while the body is being
    * read and may still turn out to be small.
    */
-  readonly #unknownSize: RequestMemory;
+  readonly #unknownSizeBudget: RequestMemory;
   readonly #maxBodyBytes: number;
   readonly #runtime: Runtime;
 
   constructor(runtime: Runtime, limits: { readonly maxBodyBytes: number; readonly maxBufferedBytes: number }) {
     this.maxParsedBytes = Math.floor(getHeapStatistics().heap_size_limit / 8);
     const budgetBytes = Math.min(this.maxParsedBytes, limits.maxBufferedBytes / 2);
-    this.#small = new RequestMemory(budgetBytes, runtime.clock);
-    this.#large = new RequestMemory(budgetBytes, runtime.clock);
-    this.#unknownSize = new RequestMemory(budgetBytes, runtime.clock);
+    this.#smallBodyBudget = new RequestMemory(budgetBytes, runtime.clock);
+    this.#largeBodyBudget = new RequestMemory(budgetBytes, runtime.clock);
+    this.#unknownSizeBudget = new RequestMemory(budgetBytes, runtime.clock);
     this.#maxBodyBytes = limits.maxBodyBytes;
     this.#runtime = runtime;
   }
@@ -60,25 +60,27 @@ export class BodyMemory {
     incoming.sendContinue?.();
     const readBudget = length === undefined ? this.#budgetForUnknownLength() : this.#budgetFor(length);
     const limits = { maxBodyBytes: this.#maxBodyBytes, memory: readBudget, runtime: this.#runtime, length };
-    const arrived = await this.#takeBufferedBody(incoming);
-    if (arrived !== undefined) await readBudget.addPending(signal, arrived.length);
-    const sent = arrived ?? (await readBody(chunks, signal, limits));
+    const bufferedBody = await this.#takeBufferedBody(incoming);
+    if (bufferedBody !== undefined) await readBudget.addPending(signal, bufferedBody.length);
+    const rawBody = bufferedBody ?? (await readBody(chunks, signal, limits));
     // The last four bytes of gzip data hold the uncompressed size.
-    const size = /gzip/iu.test(encoding ?? '') && sent.length >= 4 ? sent.readUInt32LE(sent.length - 4) : sent.length;
-    const memory = this.#budgetFor(size);
-    const { body } = await memory.activate(signal, () => {
-      const body = decompress(sent, encoding, this.#maxBodyBytes);
-      return { body, memoryBytes: body.length + REQUEST_BYTES };
+    const decodedBytes =
+      /gzip/iu.test(encoding ?? '') && rawBody.length >= 4 ? rawBody.readUInt32LE(rawBody.length - 4) : rawBody.length;
+    const chosenBudget = this.#budgetFor(decodedBytes);
+    const { body } = await chosenBudget.activate(signal, () => {
+      const body = decompress(rawBody, encoding, this.#maxBodyBytes);
+      return { body, memoryBytes: body.length + REQUEST_OVERHEAD_BYTES };
     });
-    for (const other of [this.#small, this.#large, this.#unknownSize]) if (other !== memory) other.release(signal);
+    for (const otherBudget of [this.#smallBodyBudget, this.#largeBodyBudget, this.#unknownSizeBudget])
+      if (otherBudget !== chosenBudget) otherBudget.release(signal);
     return body;
   }
 
   /** Frees the memory budget of a request that has ended. Idempotent. */
   release(signal: AbortSignal): void {
-    this.#small.release(signal);
-    this.#large.release(signal);
-    this.#unknownSize.release(signal);
+    this.#smallBodyBudget.release(signal);
+    this.#largeBodyBudget.release(signal);
+    this.#unknownSizeBudget.release(signal);
   }
 
   /**
@@ -94,21 +96,24 @@ export class BodyMemory {
   }
 
   #budgetForUnknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {
-    let total = 0;
+    let totalBytes = 0;
     return {
       addPending: (signal, bytes) => {
-        total += bytes;
-        return (total <= SMALL_BYTES ? this.#unknownSize : this.#large).addPending(signal, bytes);
+        totalBytes += bytes;
+        return (totalBytes <= SMALL_BODY_BYTES ? this.#unknownSizeBudget : this.#largeBodyBudget).addPending(
+          signal,
+          bytes,
+        );
       },
       release: (signal) => this.release(signal),
     };
   }
 
   #budgetFor(bytes: number): RequestMemory {
-    return bytes <= SMALL_BYTES ? this.#small : this.#large;
+    return bytes <= SMALL_BODY_BYTES ? this.#smallBodyBudget : this.#largeBodyBudget;
   }
 }
 
-const SMALL_BYTES = 1024 * 1024;
+const SMALL_BODY_BYTES = 1024 * 1024;
 /** The estimated memory that a request takes in addition to its body. */
-const REQUEST_BYTES = 1_024;
+const REQUEST_OVERHEAD_BYTES = 1_024;

@@ -1,6 +1,12 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { keepRecent } from '../../../base/util/lists.ts';
-import { IDEMPOTENT_TAG, isMainServer, MODEL_SERVICE, MODEL_TAG, PATH_TAG } from '../../../cluster/admin/model-tags.ts';
+import {
+  IDEMPOTENT_TAG_PREFIX,
+  isMainServer,
+  MODEL_SERVICE,
+  MODEL_TAG_PREFIX,
+  PATH_TAG_PREFIX,
+} from '../../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import { describedFilter, type TagFilterInput } from '../../../cluster/pool/routing/tag-filter.ts';
 import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
@@ -52,14 +58,14 @@ export interface Declared {
 export class Catalog {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
-  readonly #declared: Offers;
+  readonly #declaredOffers: Offers;
   readonly #declaredModels: readonly ListedModel[];
   /**
    * The workers' model lists, keyed by the value of `LIST_TAG`. A value is undefined while the list
    * is being fetched.
    */
-  readonly #lists = new Map<string, readonly ListedModel[] | undefined>();
-  readonly #fetches = new Set<Promise<void>>();
+  readonly #modelLists = new Map<string, readonly ListedModel[] | undefined>();
+  readonly #pendingFetches = new Set<Promise<void>>();
   /**
    * What workers offered before they changed or left the cluster. The key is made of the model
    * names and paths, so that equal offers share an entry.
@@ -69,14 +75,14 @@ export class Catalog {
    * Caches filters so that the same object is reused, because the worker registry remembers the
    * matching workers for each filter object.
    */
-  readonly #filters = new Map<string, TagFilterInput>();
-  #offers = new WeakMap<Tags, Offers>();
+  readonly #filterCache = new Map<string, TagFilterInput>();
+  #offersByTags = new WeakMap<Tags, Offers>();
   #currentOffers: readonly Offers[] | undefined;
 
   constructor(workers: ClusterClient, clock: Clock, { models, paths }: Declared) {
     this.#workers = workers;
     this.#clock = clock;
-    this.#declared = new Offers(
+    this.#declaredOffers = new Offers(
       models.map(({ name }) => ({ name, ownName: name, details: {} })),
       { paths },
     );
@@ -88,7 +94,7 @@ export class Catalog {
       // A server that is not ready and lists no models is not remembered, because it may have
       // models that it has not listed yet.
       if (offers.models.length > 0 || isServing(tags, MODEL_SERVICE))
-        keepRecent(this.#pastOffers, { key, value: { offers, tags, seenAt: clock.now() }, limit: MAX_REMEMBERED });
+        keepRecent(this.#pastOffers, { key, value: { offers, tags, seenAt: clock.now() }, limit: MAX_CACHE_ENTRIES });
       this.#currentOffers = undefined;
       this.#fetchLists();
     });
@@ -99,7 +105,7 @@ export class Catalog {
    * Resolves when every fetch of a worker's model list that is in progress has succeeded or failed.
    */
   async settled(): Promise<void> {
-    await Promise.all(this.#fetches);
+    await Promise.all(this.#pendingFetches);
   }
 
   /**
@@ -107,17 +113,17 @@ export class Catalog {
    * and `x:latest` count as one model.
    */
   get models(): readonly ListedModel[] {
-    const byKey = new Map<string, ListedModel>();
+    const modelsByKey = new Map<string, ListedModel>();
     for (const model of this.#allCurrentOffers().flatMap(({ models }) => models)) {
       const key = withoutLatest(model.name);
-      const known = byKey.get(key);
-      byKey.set(key, {
+      const knownModel = modelsByKey.get(key);
+      modelsByKey.set(key, {
         ...model,
-        name: known?.name === key ? key : model.name,
-        details: known ? mergeDetails(known.details, model.details) : model.details,
+        name: knownModel?.name === key ? key : model.name,
+        details: knownModel ? mergeDetails(knownModel.details, model.details) : model.details,
       });
     }
-    return [...byKey.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+    return [...modelsByKey.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   /**
@@ -125,20 +131,21 @@ export class Catalog {
    * is given, only servers that expose this path pattern are included.
    */
   poolOf(requested: string, path?: string): ModelPool | undefined {
-    const nameIn = (all: readonly Offers[]): string | undefined => {
-      let shortest: string | undefined;
+    const findModelName = (all: readonly Offers[]): string | undefined => {
+      let shortestName: string | undefined;
       for (const offers of all) {
         const name = offers.find(requested)?.name;
-        if (name !== undefined && (shortest === undefined || name.length < shortest.length)) shortest = name;
+        if (name !== undefined && (shortestName === undefined || name.length < shortestName.length))
+          shortestName = name;
       }
-      return shortest;
+      return shortestName;
     };
-    const name = nameIn(this.#allCurrentOffers()) ?? nameIn(this.#allPastOffers());
+    const name = findModelName(this.#allCurrentOffers()) ?? findModelName(this.#allPastOffers());
     if (name === undefined) return undefined;
-    const hasPath = (tags: Tags): boolean => path === undefined || tags[PATH_TAG + path] !== undefined;
-    const filter = this.#filter(
+    const hasPath = (tags: Tags): boolean => path === undefined || tags[PATH_TAG_PREFIX + path] !== undefined;
+    const filter = this.#cachedFilter(
       `${path} ${requested}`,
-      { [MODEL_TAG + name]: '', ...(path !== undefined && { [PATH_TAG + path]: '' }) },
+      { [MODEL_TAG_PREFIX + name]: '', ...(path !== undefined && { [PATH_TAG_PREFIX + path]: '' }) },
       (tags) => Boolean(hasPath(tags) && this.#offersOf(tags).find(requested)),
     );
     return { name, filter, nameAt: ({ tags }) => this.#offersOf(tags).find(requested)?.sentName };
@@ -150,27 +157,35 @@ export class Catalog {
    */
   serversOf(path: string, which: 'all' | 'withoutModels'): PathPool | undefined {
     const matchesRequest = (pattern: string): boolean => matchesPath(pattern, path);
-    const isWanted = (offers: Offers): boolean => which === 'all' || (!offers.hasModels && offers !== this.#declared);
+    const isWanted = (offers: Offers): boolean =>
+      which === 'all' || (!offers.hasModels && offers !== this.#declaredOffers);
     const matchingOffers = (all: readonly Offers[]): readonly Offers[] =>
       all.filter((offers) => isWanted(offers) && offers.paths.some(matchesRequest));
-    const present = matchingOffers(this.#allCurrentOffers());
-    const servers = present.length > 0 ? present : matchingOffers(this.#allPastOffers());
-    const patterns = [...new Set(servers.flatMap(({ paths }) => paths.filter(matchesRequest)))].sort();
-    const [pattern] = patterns;
-    if (pattern === undefined) return undefined;
-    const workerOffers = servers.filter((offers) => offers !== this.#declared);
+    const presentOffers = matchingOffers(this.#allCurrentOffers());
+    const serverOffers = presentOffers.length > 0 ? presentOffers : matchingOffers(this.#allPastOffers());
+    const pathPatterns = [...new Set(serverOffers.flatMap(({ paths }) => paths.filter(matchesRequest)))].sort();
+    const [firstPattern] = pathPatterns;
+    if (firstPattern === undefined) return undefined;
+    const workerOffers = serverOffers.filter((offers) => offers !== this.#declaredOffers);
     const isIdempotent =
       workerOffers.length > 0 && workerOffers.every(({ idempotentPaths }) => idempotentPaths.some(matchesRequest));
-    const matches = (offers: Offers): boolean => isWanted(offers) && offers.paths.some((own) => patterns.includes(own));
-    const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) =>
-      matches(this.#offersOf(tags)),
+    const matchesOffers = (offers: Offers): boolean =>
+      isWanted(offers) && offers.paths.some((own) => pathPatterns.includes(own));
+    const filter = this.#cachedFilter(
+      `${which} ${pathPatterns.join(' ')}`,
+      { [PATH_TAG_PREFIX + firstPattern]: '' },
+      (tags) => matchesOffers(this.#offersOf(tags)),
     );
-    return { pattern, filter, isIdempotent };
+    return { pattern: firstPattern, filter, isIdempotent };
   }
 
   /** Returns all servers that have models, for a read-only request that names no model. */
   modelServers(pattern: string): PathPool {
-    const filter = this.#filter('any model', { [`${MODEL_TAG}*`]: '' }, (tags) => this.#offersOf(tags).hasModels);
+    const filter = this.#cachedFilter(
+      'any model',
+      { [`${MODEL_TAG_PREFIX}*`]: '' },
+      (tags) => this.#offersOf(tags).hasModels,
+    );
     return { pattern, filter, isIdempotent: true };
   }
 
@@ -180,7 +195,7 @@ export class Catalog {
    */
   hasMainServer(input: TagFilterInput): boolean {
     const { filter, matching } = this.#workers.registry.poolOf(input);
-    return [...matching, ...this.#remembered()].some(({ tags }) => isMainServer(tags) && filter.matches(tags));
+    return [...matching, ...this.#recentPastOffers()].some(({ tags }) => isMainServer(tags) && filter.matches(tags));
   }
 
   /**
@@ -191,90 +206,96 @@ export class Catalog {
     return this.#offersOf(tags);
   }
 
-  #filter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
-    const filter = this.#filters.get(key) ?? describedFilter(shownAs, matches);
-    if (!this.#filters.has(key)) keepRecent(this.#filters, { key, value: filter, limit: MAX_REMEMBERED });
+  #cachedFilter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
+    const filter = this.#filterCache.get(key) ?? describedFilter(shownAs, matches);
+    if (!this.#filterCache.has(key)) keepRecent(this.#filterCache, { key, value: filter, limit: MAX_CACHE_ENTRIES });
     return filter;
   }
 
   #allCurrentOffers(): readonly Offers[] {
     this.#currentOffers ??= [
       ...this.#workers.registry.workers().map(({ tags }) => this.#offersOf(tags)),
-      this.#declared,
+      this.#declaredOffers,
     ];
     return this.#currentOffers;
   }
 
   #allPastOffers(): readonly Offers[] {
-    return this.#remembered().map(({ offers }) => offers);
+    return this.#recentPastOffers().map(({ offers }) => offers);
   }
 
-  #remembered(): readonly { readonly offers: Offers; readonly tags: Tags }[] {
+  #recentPastOffers(): readonly { readonly offers: Offers; readonly tags: Tags }[] {
     const now = this.#clock.now();
-    return [...this.#pastOffers.values()].filter(({ seenAt }) => now - seenAt < REMEMBERED_MS);
+    return [...this.#pastOffers.values()].filter(({ seenAt }) => now - seenAt < PAST_OFFERS_TTL_MS);
   }
 
   #offersOf(tags: Tags): Offers {
-    const known = this.#offers.get(tags);
-    if (known !== undefined) return known;
+    const cachedOffers = this.#offersByTags.get(tags);
+    if (cachedOffers !== undefined) return cachedOffers;
     const tagsWithPrefix = (prefix: string): [string, string][] =>
       Object.entries(tags).flatMap(([key, value]) =>
         key.startsWith(prefix) ? [[key.slice(prefix.length), value]] : [],
       );
-    const own =
-      this.#lists.get(tags[LIST_TAG] ?? '') ??
-      tagsWithPrefix(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
-    const [paths = [], idempotentPaths = []] = [PATH_TAG, IDEMPOTENT_TAG].map((prefix) =>
+    const serverModels =
+      this.#modelLists.get(tags[LIST_TAG] ?? '') ??
+      tagsWithPrefix(MODEL_TAG_PREFIX).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
+    const [paths = [], idempotentPaths = []] = [PATH_TAG_PREFIX, IDEMPOTENT_TAG_PREFIX].map((prefix) =>
       tagsWithPrefix(prefix).map(([path]) => path),
     );
-    const offers = new Offers(this.#renamed(own), { paths, idempotentPaths, hasList: tags[LIST_TAG] !== undefined });
-    this.#offers.set(tags, offers);
+    const offers = new Offers(this.#withDeclaredNames(serverModels), {
+      paths,
+      idempotentPaths,
+      hasList: tags[LIST_TAG] !== undefined,
+    });
+    this.#offersByTags.set(tags, offers);
     return offers;
   }
 
-  #renamed(models: readonly ListedModel[]): readonly ListedModel[] {
+  #withDeclaredNames(models: readonly ListedModel[]): readonly ListedModel[] {
     if (this.#declaredModels.length === 0) return models;
     const offers = new Offers(models);
     return models.flatMap((model) => {
-      const names = this.#declaredModels.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
-      return names.length === 0
+      const declaredMatches = this.#declaredModels.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
+      return declaredMatches.length === 0
         ? [model]
-        : names.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
+        : declaredMatches.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
     });
   }
 
   #fetchLists(): void {
-    const byList = new Map(this.#workers.registry.workers().map((worker) => [worker.tags[LIST_TAG], worker]));
-    for (const id of this.#lists.keys()) if (!byList.has(id)) this.#lists.delete(id);
-    for (const [id, worker] of byList) {
-      if (id === undefined || this.#lists.has(id)) continue;
-      this.#lists.set(id, undefined);
-      const fetching: Promise<void> = this.#fetchList(id, worker).finally(() => this.#fetches.delete(fetching));
-      this.#fetches.add(fetching);
+    const workersByListId = new Map(this.#workers.registry.workers().map((worker) => [worker.tags[LIST_TAG], worker]));
+    for (const listId of this.#modelLists.keys()) if (!workersByListId.has(listId)) this.#modelLists.delete(listId);
+    for (const [listId, worker] of workersByListId) {
+      if (listId === undefined || this.#modelLists.has(listId)) continue;
+      this.#modelLists.set(listId, undefined);
+      const pendingFetch: Promise<void> = this.#fetchList(listId, worker).finally(() =>
+        this.#pendingFetches.delete(pendingFetch),
+      );
+      this.#pendingFetches.add(pendingFetch);
     }
   }
 
   async #fetchList(id: string, worker: Worker): Promise<void> {
     const { registry } = this.#workers;
     try {
-      const bytes = await this.#workers.callInternal(worker, listMethod, {
+      const listBytes = await this.#workers.callInternal(worker, listMethod, {
         request: new Uint8Array(0),
         timeoutMs: FETCH_TIMEOUT_MS,
       });
-      if (this.#lists.has(id)) this.#lists.set(id, parseModelList(bytes));
+      if (this.#modelLists.has(id)) this.#modelLists.set(id, parseModelList(listBytes));
     } catch {
       // The fetch is retried later. Until then, the gateway knows only the models that fit into the
       // worker's tags.
-      this.#lists.delete(id);
-      if (!this.#workers.isClosed) this.#clock.schedule(REFETCH_MS, () => this.#fetchLists(), { unref: true });
+      this.#modelLists.delete(id);
+      if (!this.#workers.isClosed) this.#clock.schedule(REFETCH_DELAY_MS, () => this.#fetchLists(), { unref: true });
       return;
     }
-    this.#offers = new WeakMap();
+    this.#offersByTags = new WeakMap();
     for (const { nodeId, tags } of registry.workers()) if (tags[LIST_TAG] === id) registry.matchAgain(nodeId);
   }
 }
 
-const REMEMBERED_MS = 600_000;
-const MAX_REMEMBERED = 1_000;
+const PAST_OFFERS_TTL_MS = 600_000;
+const MAX_CACHE_ENTRIES = 1_000;
 const FETCH_TIMEOUT_MS = 3_000;
-const REFETCH_MS = 5_000;
+const REFETCH_DELAY_MS = 5_000;

@@ -6,16 +6,21 @@ import { invalidArgument } from '../../../base/errors/expect.ts';
  * applications, and the configured origins.
  */
 export class Cors {
-  readonly #origins: ReadonlySet<string>;
+  readonly #allowedOrigins: ReadonlySet<string>;
 
   /** @throws RpcError `INVALID_ARGUMENT` */
   constructor(origins: readonly string[]) {
     if (!Array.isArray(origins)) throw invalidArgument('cors', 'a list of origins', origins);
-    this.#origins = new Set(origins.map(toOrigin));
+    this.#allowedOrigins = new Set(origins.map(toOrigin));
   }
 
   allows(origin: string): boolean {
-    return LOOPBACK.test(origin) || DESKTOP.test(origin) || this.#origins.has(origin) || this.#origins.has('*');
+    return (
+      LOOPBACK_ORIGIN.test(origin) ||
+      DESKTOP_APP_ORIGIN.test(origin) ||
+      this.#allowedOrigins.has(origin) ||
+      this.#allowedOrigins.has('*')
+    );
   }
 
   /** Returns the CORS headers for a response to an allowed origin. */
@@ -52,5 +57,5 @@ function toOrigin(text: string): string {
  * The URL schemes of desktop applications, which Ollama allows too. A web page cannot have such an
  * origin, because browsers send the origin `null` for a local file or a sandboxed page.
  */
-const DESKTOP = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
-const LOOPBACK = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;
+const DESKTOP_APP_ORIGIN = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
+const LOOPBACK_ORIGIN = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;

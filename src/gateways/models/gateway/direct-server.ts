@@ -1,6 +1,6 @@
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { onAbort } from '../../../base/util/abort.ts';
-import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
+import { MODEL_SERVICE, MODEL_TAG_PREFIX, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
 import { CAPACITY_TAG_PREFIX } from '../../../cluster/admin/service-readings.ts';
 import { notServingTags } from '../../../cluster/pool/routing/worker.ts';
 import type { WorkerClient } from '../../../cluster/pool/worker-connections.ts';
@@ -31,17 +31,17 @@ export class DirectServer implements WorkerClient {
   readonly name: string;
   readonly #server: ModelServer;
   readonly #node: ClusterNode;
-  readonly #limit: number | AdaptiveLimit | undefined;
+  readonly #concurrencyLimit: number | AdaptiveLimit | undefined;
   #state: ServerState | undefined;
   #tags: Tags = {};
   #capacity = Number.POSITIVE_INFINITY;
-  #inFlight = 0;
+  #callsInFlight = 0;
 
   constructor(server: ModelServer, node: ClusterNode, capacity: number | 'auto' | undefined) {
     this.#server = server;
     this.#node = node;
     this.name = server.upstream.nameOn(undefined);
-    this.#limit = capacity === 'auto' ? new AdaptiveLimit() : capacity;
+    this.#concurrencyLimit = capacity === 'auto' ? new AdaptiveLimit() : capacity;
   }
 
   /** The configured models that the server is assumed to have, if it lists none itself. */
@@ -53,12 +53,12 @@ export class DirectServer implements WorkerClient {
   start(log: ThrottledLog = new ThrottledLog(this.#node.server.runtime)): Promise<void> {
     const { server } = this.#node;
     server.addCloseTask('connection to the model server', () => this.#server.close());
-    this.#publish();
+    this.#publishState();
     return this.#server.watch(server.runtime.clock, this.#server.fixedTags, {
       onChange: (state, tags) => {
         this.#state = state;
         this.#tags = tags;
-        this.#publish();
+        this.#publishState();
       },
       onKeyRefused: (status) => warnOfRefusedKey(log, { server: this.name, node: undefined }, status),
     });
@@ -73,22 +73,22 @@ export class DirectServer implements WorkerClient {
     if (signal?.aborted) throw abortError(method.name, signal);
     const { clock } = this.#node.server.runtime;
     const startedAt = clock.now();
-    const timedOut = (): RpcError =>
+    const timeoutError = (): RpcError =>
       new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
-    const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timedOut())) : undefined;
+    const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timeoutError())) : undefined;
     const removeAbortListener = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
     const onEnd = (error: RpcError | undefined): void => {
       timer?.cancel();
       removeAbortListener?.();
       if (!takesSlot) return;
-      this.#inFlight--;
-      if (typeof this.#limit !== 'object' || error !== undefined) return;
-      this.#limit.recordDuration(startedAt, clock.now());
-      if (this.#limit.max !== this.#capacity) this.#publish();
+      this.#callsInFlight--;
+      if (typeof this.#concurrencyLimit !== 'object' || error !== undefined) return;
+      this.#concurrencyLimit.recordDuration(startedAt, clock.now());
+      if (this.#concurrencyLimit.max !== this.#capacity) this.#publishState();
     };
     const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
-    if (takesSlot && ++this.#inFlight >= this.#capacity && typeof this.#limit === 'object')
-      this.#limit.recordLimitReached();
+    if (takesSlot && ++this.#callsInFlight >= this.#capacity && typeof this.#concurrencyLimit === 'object')
+      this.#concurrencyLimit.recordLimitReached();
     if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
   }
@@ -103,10 +103,13 @@ export class DirectServer implements WorkerClient {
     return name !== relayMethod.name && name !== slotlessMethod.name;
   }
 
-  #publish(): void {
+  #publishState(): void {
     const { workers, server, cluster } = this.#node;
-    const limit = this.#limit;
-    this.#capacity = (typeof limit === 'object' ? limit.max : limit) ?? this.#state?.slots ?? Number.POSITIVE_INFINITY;
+    const concurrencyLimit = this.#concurrencyLimit;
+    this.#capacity =
+      (typeof concurrencyLimit === 'object' ? concurrencyLimit.max : concurrencyLimit) ??
+      this.#state?.slots ??
+      Number.POSITIVE_INFINITY;
     const tags = {
       ...this.#server.fixedTags,
       ...this.#tags,
@@ -114,11 +117,11 @@ export class DirectServer implements WorkerClient {
       ...notServingTags(this.#isReady ? [] : ['']),
       ...(Number.isFinite(this.#capacity) && { [CAPACITY_TAG_PREFIX + MODEL_SERVICE]: String(this.#capacity) }),
     };
-    const node: NodeInfo = { ...ALIVE, nodeId: this.name, address: this.name, tags };
-    const isNew = !server.serviceMeters.directServers.has(this.name);
+    const node: NodeInfo = { ...ALIVE_NODE_FIELDS, nodeId: this.name, address: this.name, tags };
+    const isNewServer = !server.serviceMeters.directServers.has(this.name);
     server.serviceMeters.directServers.set(this.name, { tags, slots: () => this.#slots() });
     cluster.inspector.recordEvent(
-      isNew
+      isNewServer
         ? { kind: 'nodeJoined', node, version: 0 }
         : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },
     );
@@ -134,13 +137,13 @@ export class DirectServer implements WorkerClient {
    * models of a server share its slots, so every entry reports the totals of the whole server.
    */
   #slots(): readonly Slots[] {
-    const names = [MODEL_SERVICE, ...Object.keys(this.#tags).filter((key) => key.startsWith(MODEL_TAG))];
-    return names.map((name) => ({ name, used: this.#inFlight, capacity: this.#isReady ? this.#capacity : 0 }));
+    const names = [MODEL_SERVICE, ...Object.keys(this.#tags).filter((key) => key.startsWith(MODEL_TAG_PREFIX))];
+    return names.map((name) => ({ name, used: this.#callsInFlight, capacity: this.#isReady ? this.#capacity : 0 }));
   }
 }
 
 const NO_CONNECTION = { isConnectionLost: false, isEnded: false, sender: undefined, inbound: undefined } as const;
-const ALIVE = {
+const ALIVE_NODE_FIELDS = {
   epoch: 0,
   incarnation: 0,
   state: 'alive',

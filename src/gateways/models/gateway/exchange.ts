@@ -5,7 +5,7 @@ import { DONE, settleQuietly } from '../../../rpc/streams/iteration.ts';
 import { hasType } from '../dialects/dialect.ts';
 import { type ResponseHead, type ResponsePart, UNLISTED_PATH } from '../relay/relay-method.ts';
 import type { Output, ResponseReader } from '../responses/response-reader.ts';
-import { COMMENT } from '../responses/server-events.ts';
+import { KEEP_ALIVE_COMMENT } from '../responses/server-events.ts';
 import { serverFailed, serverReportedError } from '../responses/server-failure.ts';
 import { REFUSED_WITH_503 } from '../upstream/upstream-call.ts';
 
@@ -45,9 +45,9 @@ export interface ExchangeStart {
  * settled.
  */
 export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
-  readonly #parts: AsyncIterator<ResponsePart>;
+  readonly #responseParts: AsyncIterator<ResponsePart>;
   readonly #settings: ExchangeSettings;
-  #head: ResponseHead | undefined;
+  #responseHead: ResponseHead | undefined;
   #reader: ResponseReader | undefined;
   #isOpened = false;
   #isReading = false;
@@ -56,21 +56,21 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
   /** Output that is ready, and that no call of `next()` has taken yet. */
   #output: Output | undefined;
   /** Set when the exchange has ended, after which no more of the response is read. */
-  #end: { readonly error: RpcError | undefined } | undefined;
+  #endOutcome: { readonly error: RpcError | undefined } | undefined;
   #timer: ScheduledTask | undefined;
-  #progress = -1;
+  #lastProgress = -1;
   #lastProgressAt = 0;
 
   constructor(parts: AsyncIterator<ResponsePart>, settings: ExchangeSettings) {
-    this.#parts = parts;
+    this.#responseParts = parts;
     this.#settings = settings;
   }
 
   next(): Promise<IteratorResult<ExchangeStart | Output>> {
-    const waiting = new Deferred<IteratorResult<ExchangeStart | Output>>();
-    this.#pendingNext = waiting;
+    const pendingNext = new Deferred<IteratorResult<ExchangeStart | Output>>();
+    this.#pendingNext = pendingNext;
     this.#advance();
-    return waiting.promise;
+    return pendingNext.promise;
   }
 
   async return(): Promise<IteratorResult<ExchangeStart | Output>> {
@@ -97,41 +97,42 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
    * reads the next part of the response.
    */
   #advance(): void {
-    const waiting = this.#pendingNext;
-    if (waiting === undefined) return;
-    if (this.#output === undefined && this.#end === undefined) return this.#read();
+    const pendingNext = this.#pendingNext;
+    if (pendingNext === undefined) return;
+    if (this.#output === undefined && this.#endOutcome === undefined) return this.#readNextPart();
     const output = this.#output;
     this.#pendingNext = undefined;
     this.#output = undefined;
-    if (output !== undefined) waiting.resolve({ done: false, value: this.#isOpened ? output : this.#open(output) });
-    else if (this.#end?.error) waiting.reject(this.#end.error);
-    else waiting.resolve(DONE);
+    if (output !== undefined)
+      pendingNext.resolve({ done: false, value: this.#isOpened ? output : this.#openExchange(output) });
+    else if (this.#endOutcome?.error) pendingNext.reject(this.#endOutcome.error);
+    else pendingNext.resolve(DONE);
   }
 
-  #open(output: Output): ExchangeStart {
+  #openExchange(output: Output): ExchangeStart {
     this.#isOpened = true;
-    return { head: this.#head as ResponseHead, reader: this.#reader as ResponseReader, output };
+    return { head: this.#responseHead as ResponseHead, reader: this.#reader as ResponseReader, output };
   }
 
-  #read(): void {
+  #readNextPart(): void {
     if (this.#isReading) return;
     this.#isReading = true;
-    this.#parts.next().then(this.#onPart, this.#onError);
+    this.#responseParts.next().then(this.#onPart, this.#onError);
     const { clock, stallMs } = this.#settings;
     const progress = this.#reader?.progress ?? 0;
     // After any progress, the stall timeout restarts when the next read begins, so that the time
     // that a slow client takes between two reads does not count against the server.
-    if (stallMs > 0 && progress !== this.#progress) this.#lastProgressAt = clock.now();
-    this.#progress = progress;
+    if (stallMs > 0 && progress !== this.#lastProgress) this.#lastProgressAt = clock.now();
+    this.#lastProgress = progress;
     if (this.#timer === undefined && (stallMs > 0 || this.#reader?.isHolding || this.#reader?.isComplete))
       this.#startTimer();
   }
 
   readonly #onPart = ({ done, value }: IteratorResult<ResponsePart>): void => {
     this.#isReading = false;
-    if (this.#end) return;
-    if (this.#head === undefined && !done && value.head) {
-      this.#head = value.head;
+    if (this.#endOutcome) return;
+    if (this.#responseHead === undefined && !done && value.head) {
+      this.#responseHead = value.head;
       this.#reader = this.#settings.read(value.head);
     }
     const reader = this.#reader;
@@ -140,14 +141,14 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
     else this.#acceptOutput(reader.pass(value.bytes), reader.failure);
     // For an event stream that is passed through as bytes, an empty output sends the headers to the
     // client now, because the first event may take a long time.
-    if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#head as ResponseHead, 'text/event-stream'))
+    if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#responseHead as ResponseHead, 'text/event-stream'))
       this.#output ??= '';
     this.#advance();
   };
 
   readonly #onError = (thrown: unknown): void => {
     this.#isReading = false;
-    if (this.#end) return;
+    if (this.#endOutcome) return;
     const error = asServerError(RpcError.from(thrown));
     if (this.#reader?.isComplete) this.#endBody(this.#reader);
     else this.#finish((this.#reader ? undefined : this.#settings.toRefusal(error)) ?? error);
@@ -168,9 +169,10 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
 
   #startTimer(): void {
     const { clock, stallMs } = this.#settings;
-    const leftMs = stallMs > 0 && this.#isReading ? this.#lastProgressAt + stallMs - clock.now() : TICK_MS;
+    const remainingMs =
+      stallMs > 0 && this.#isReading ? this.#lastProgressAt + stallMs - clock.now() : TICK_INTERVAL_MS;
     const progress = this.#reader?.progress;
-    this.#timer = clock.schedule(Math.max(1, Math.min(leftMs, TICK_MS)), () => this.#onTick(progress));
+    this.#timer = clock.schedule(Math.max(1, Math.min(remainingMs, TICK_INTERVAL_MS)), () => this.#onTick(progress));
   }
 
   #onTick(progressBefore: number | undefined): void {
@@ -183,17 +185,17 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
     // here once nothing more arrives.
     if (reader?.isComplete && (isStalled || reader.progress === progressBefore)) this.#endBody(reader);
     else if (isStalled) this.#finish(serverFailed('stalled', `sent nothing for ${stallMs / 1_000} s (--stall)`));
-    else if (reader?.isHolding && this.#pendingNext) this.#output = COMMENT;
-    if (this.#end === undefined && (stallMs > 0 || reader?.isHolding || reader?.isComplete)) this.#startTimer();
+    else if (reader?.isHolding && this.#pendingNext) this.#output = KEEP_ALIVE_COMMENT;
+    if (this.#endOutcome === undefined && (stallMs > 0 || reader?.isHolding || reader?.isComplete)) this.#startTimer();
     this.#advance();
   }
 
   #finish(error: RpcError | undefined): void {
-    if (this.#end) return;
-    this.#end = { error };
+    if (this.#endOutcome) return;
+    this.#endOutcome = { error };
     this.#timer?.cancel();
     // Cancelling the call closes the HTTP connection, which tells the server to stop generating.
-    settleQuietly(() => this.#parts.return?.());
+    settleQuietly(() => this.#responseParts.return?.());
     this.#settings.onEnd(error);
   }
 }
@@ -212,4 +214,4 @@ function asServerError(error: RpcError): RpcError {
  * The interval of the exchange's timer. While events are held back, the client gets a keep-alive
  * comment this often.
  */
-const TICK_MS = 1_000;
+const TICK_INTERVAL_MS = 1_000;

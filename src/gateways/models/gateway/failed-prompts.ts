@@ -14,7 +14,7 @@ export class FailedPrompts {
    * Sorted by prompt length, shortest first, so that a single pass of hashing over a new prompt
    * compares it with all entries.
    */
-  #entries: Entry[] = [];
+  #entries: FailedPrompt[] = [];
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock;
@@ -23,7 +23,7 @@ export class FailedPrompts {
   add(prompt: Uint8Array, nodeIds: readonly string[]): void {
     const { length } = prompt;
     const entries = this.#entries;
-    if (entries.length >= MAX_ENTRIES)
+    if (entries.length >= MAX_FAILED_PROMPTS)
       entries.splice(entries.indexOf(entries.reduce((a, b) => (b.failedAt < a.failedAt ? b : a))), 1);
     const index = partitionPoint(entries, (entry) => entry.length < length);
     entries.splice(index, 0, { length, hash: crc32(prompt), nodeIds, failedAt: this.#clock.now() });
@@ -37,7 +37,7 @@ export class FailedPrompts {
   take(prompt: Uint8Array): readonly string[] {
     if (this.#entries.length === 0) return [];
     const now = this.#clock.now();
-    this.#entries = this.#entries.filter(({ failedAt }) => now - failedAt < REMEMBERED_MS);
+    this.#entries = this.#entries.filter(({ failedAt }) => now - failedAt < FAILED_PROMPT_TTL_MS);
     let [hash, hashedLength] = [0, 0];
     for (const [index, entry] of this.#entries.entries()) {
       if (entry.length > prompt.length) break;
@@ -51,12 +51,12 @@ export class FailedPrompts {
   }
 }
 
-interface Entry {
+interface FailedPrompt {
   readonly length: number;
   readonly hash: number;
   readonly nodeIds: readonly string[];
   readonly failedAt: number;
 }
 
-const MAX_ENTRIES = 1_000;
-const REMEMBERED_MS = 120_000;
+const MAX_FAILED_PROMPTS = 1_000;
+const FAILED_PROMPT_TTL_MS = 120_000;

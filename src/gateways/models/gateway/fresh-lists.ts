@@ -29,11 +29,11 @@ export class FreshLists {
    * slow to respond are skipped. Never rejects.
    */
   fetch(): Promise<void> {
-    this.#nextRound ??= this.#runRound();
+    this.#nextRound ??= this.#runFetchRound();
     return this.#nextRound;
   }
 
-  async #runRound(): Promise<void> {
+  async #runFetchRound(): Promise<void> {
     const clock = this.#clock;
     await waitFor(undefined, { clock, ms: this.#roundStartedAt + ROUND_INTERVAL_MS - clock.now() });
     this.#nextRound = undefined;
@@ -52,9 +52,12 @@ export class FreshLists {
       if (nodeId === worker.nodeId && tags[LIST_TAG] !== previousListTag) tagChanged.resolve();
     });
     try {
-      const list = this.#workers.callInternal(worker, listMethod, { request: FRESH_LIST, timeoutMs: LIST_TIMEOUT_MS });
-      if ((await waitFor(list, { clock, ms: LIST_TIMEOUT_MS })) !== 'done') return;
-      if (listTagOf(await list) !== previousListTag)
+      const listResponse = this.#workers.callInternal(worker, listMethod, {
+        request: FRESH_LIST,
+        timeoutMs: LIST_TIMEOUT_MS,
+      });
+      if ((await waitFor(listResponse, { clock, ms: LIST_TIMEOUT_MS })) !== 'done') return;
+      if (listTagOf(await listResponse) !== previousListTag)
         await waitFor(tagChanged.promise, { clock, ms: GOSSIP_TIMEOUT_MS });
     } finally {
       unsubscribe();

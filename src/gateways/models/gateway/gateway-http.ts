@@ -6,7 +6,7 @@ import { createContinueSender, cutOff } from '../../http/client-connection.ts';
 import { jsonResponse } from '../../http/route.ts';
 import { type SentResponse, sendResponse, unreadResponses } from '../../http/send-response.ts';
 import type { ApiKeys } from '../api-keys.ts';
-import { ROUTES } from '../dialects/routes.ts';
+import { INFERENCE_ROUTES } from '../dialects/routes.ts';
 import { RequestError, toOpenAiError } from '../relay/openai-error.ts';
 import { endToEndHeaders } from '../relay/relay-method.ts';
 import type { Cors } from './cors.ts';
@@ -51,7 +51,7 @@ export class GatewayHttp {
       origin !== undefined && corsHeaders === undefined && !serverHandlesCors && (keys.isEmpty || isPreflight(request));
     const refusal = isRefused ? originError(origin) : undefined;
     const ownResponse = serverHandlesCors ? undefined : this.#ownResponse(request, refusal);
-    const record = new RequestRecord(log, id);
+    const requestRecord = new RequestRecord(log, id);
     let status: number | undefined;
     response.once('close', () => {
       this.#unreadResponses.hold(response, 0);
@@ -60,13 +60,23 @@ export class GatewayHttp {
     try {
       const result =
         ownResponse ??
-        (await this.#route(response, { signal, record, refusal, isAllowedPage: corsHeaders !== undefined }));
+        (await this.#route(response, {
+          signal,
+          record: requestRecord,
+          refusal,
+          isAllowedPage: corsHeaders !== undefined,
+        }));
       request.resume();
       const passedHeaders =
         ownResponse || origin === undefined || serverHandlesCors ? result.headers : withoutCors(result.headers);
-      const headers = Object.assign({}, passedHeaders, corsHeaders, { 'x-request-id': record.id });
-      const reader = { disconnected: signal, unread: this.#unreadResponses, clock: log.clock, ownsServer: true };
-      await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
+      const headers = Object.assign({}, passedHeaders, corsHeaders, { 'x-request-id': requestRecord.id });
+      const responseConsumer = {
+        disconnected: signal,
+        unread: this.#unreadResponses,
+        clock: log.clock,
+        ownsServer: true,
+      };
+      await sendResponse(response, { status: result.status, headers, body: result.body }, responseConsumer);
       if (!signal.aborted) status = result.status;
     } catch (error) {
       // The client has disconnected, or the body broke off and its format has no error event. The
@@ -75,7 +85,7 @@ export class GatewayHttp {
     } finally {
       ended.abort(REQUEST_ENDED);
       this.#router.end(signal);
-      if (ownResponse === undefined) record.end(status);
+      if (ownResponse === undefined) requestRecord.end(status);
     }
   }
 
@@ -86,7 +96,7 @@ export class GatewayHttp {
    */
   #serverHandlesCors({ url = '' }: IncomingMessage): boolean {
     const [path = ''] = url.split('?', 1);
-    return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
+    return this.#settings.keys.isEmpty && !INFERENCE_ROUTES.has(path) && this.#router.hasPath(path);
   }
 
   /**
@@ -102,9 +112,9 @@ export class GatewayHttp {
     // If a model server exposes `/health` itself, the request goes to that server. The exception is
     // a request without an `Authorization` header to a gateway that requires a key, which is
     // treated as a probe of the gateway.
-    const isPassed =
+    const isPassedToServer =
       this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
-    return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
+    return isPassedToServer ? undefined : jsonResponse(200, { status: 'ok' });
   }
 
   #route(
@@ -123,7 +133,7 @@ export class GatewayHttp {
     // The origin headers of an allowed page are removed because Ollama and llama.cpp refuse origins
     // that they do not allow themselves.
     const isGatewayOnly = (name: string): boolean =>
-      PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name);
+      BROWSER_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && API_KEY_HEADERS.includes(name);
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isGatewayOnly(name));
     const body = {
       chunks: http,
@@ -160,5 +170,5 @@ function withoutCors(headers: Readonly<OutgoingHttpHeaders>): OutgoingHttpHeader
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('access-control-')));
 }
 
-const PAGE_HEADERS = ['origin', 'sec-fetch-site'];
-const KEY_HEADERS = ['authorization', 'x-api-key'];
+const BROWSER_HEADERS = ['origin', 'sec-fetch-site'];
+const API_KEY_HEADERS = ['authorization', 'x-api-key'];

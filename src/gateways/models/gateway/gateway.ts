@@ -114,39 +114,41 @@ export interface ModelGateway extends AsyncDisposable {
  * const openai = new OpenAI({ baseURL: gateway.url, apiKey: 'none' });
  */
 export async function startGateway(options: AllowUndefined<GatewayOptions> = {}): Promise<ModelGateway> {
-  const join = nodeOptions(options, OWN_OPTIONS);
+  const joinOptions = nodeOptions(options, GATEWAY_OPTION_NAMES);
   const { address, keys, cors, servers, routing } = readOptions(options as GatewayOptions);
   const node = await joinAsGateway(
-    servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join,
+    servers.length > 0 && joinOptions.listen === undefined && !joinOptions.seeds?.length
+      ? withoutNetwork(joinOptions)
+      : joinOptions,
   );
   const { runtime, settings } = node.server;
   const { clock } = runtime;
   const { catalog, router, log } = createRouting(node, routing);
-  const http = new GatewayHttp(router, { keys, cors, log, maxBufferedBytes: settings.maxBufferedBytes });
+  const gatewayHttp = new GatewayHttp(router, { keys, cors, log, maxBufferedBytes: settings.maxBufferedBytes });
   const drain = new Drain(runtime);
   const directServers = servers.map((server) => new DirectServer(server, node, options.capacity));
   warnOfSharedNames(node.workers.registry, directServers, log.logger);
-  const checks = Promise.all(directServers.map((server) => server.start(log.throttled)));
+  const serverChecks = Promise.all(directServers.map((server) => server.start(log.throttled)));
   await waitFor(
-    checks.then(() => catalog.settled()),
+    serverChecks.then(() => catalog.settled()),
     { clock, ms: FIRST_CHECK_MS },
   );
-  const listener = oneAtATime((request, response) => void http.serve(request, response, drain.begin(response)));
-  const bound = await drain.listen(address, listener).catch(async (error: RpcError) => {
+  const listener = oneAtATime((request, response) => void gatewayHttp.serve(request, response, drain.begin(response)));
+  const boundAddress = await drain.listen(address, listener).catch(async (error: RpcError) => {
     await node.close({ graceMs: 0 });
     throw error.code === 'ALREADY_EXISTS'
       ? changedError(error, { message: `The port of ${address} is in use: ${PORT_ADVICE}` })
       : error;
   });
   router.recordStart();
-  const signalCloseOptions = join.closeOnSignal || {};
+  const signalCloseOptions = joinOptions.closeOnSignal || {};
   node.server.addCloseTask('model gateway', () => drain.close(signalCloseOptions.graceMs));
   const close = async (closeOptions: CloseOptions = signalCloseOptions): Promise<void> => {
     expectCloseOptions('', closeOptions);
     await Promise.all([drain.close(closeOptions.graceMs), node.close(closeOptions)]);
   };
   return {
-    url: `http://${bound}/v1`,
+    url: `http://${boundAddress}/v1`,
     node,
     get models() {
       return catalog.models.map(({ name }) => name);
@@ -191,8 +193,8 @@ function readOptions(options: GatewayOptions): GatewaySettings {
   } = options;
   const { capacity, health, serverApiKey: apiKey, idempotentPaths } = options;
   const { host, port } = expectAddress('http', address);
-  const routing = readRoutingOptions(options);
-  const { models, paths } = routing.declared;
+  const routingOptions = readRoutingOptions(options);
+  const { models, paths } = routingOptions.declared;
   if (typeof open !== 'boolean') throw invalidArgument('open', 'true or false', open);
   if (!Array.isArray(mainServers)) throw invalidSecret('servers', 'a list of URLs');
   if (!Array.isArray(fallbacks)) throw invalidSecret('fallbacks', 'a list of URLs');
@@ -203,11 +205,20 @@ function readOptions(options: GatewayOptions): GatewaySettings {
       'The option capacity, the option health and idempotentPaths need the option servers. A sidecar has its own',
     );
   const fallbackModels = models.map((model) => ({ ...model, name: model.ownName }));
-  const shared = { capacity, health, apiKey, fallbackModels, idempotentPaths, paths: paths[0] ? paths : undefined };
-  const servers = urls.map((url, index) => new ModelServer(url, { ...shared, fallback: index >= mainServers.length }));
+  const sharedOptions = {
+    capacity,
+    health,
+    apiKey,
+    fallbackModels,
+    idempotentPaths,
+    paths: paths[0] ? paths : undefined,
+  };
+  const servers = urls.map(
+    (url, index) => new ModelServer(url, { ...sharedOptions, fallback: index >= mainServers.length }),
+  );
   const listensOnLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
-  const names = servers.map(({ upstream }) => upstream.nameOn(listensOnLoopback ? host : undefined));
-  if (names.includes(formatAddress(host, port)))
+  const serverNames = servers.map(({ upstream }) => upstream.nameOn(listensOnLoopback ? host : undefined));
+  if (serverNames.includes(formatAddress(host, port)))
     throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${PORT_ADVICE}`);
   const duplicateName = servers
     .map(({ upstream }) => upstream.nameOn(undefined))
@@ -216,7 +227,7 @@ function readOptions(options: GatewayOptions): GatewaySettings {
     throw new RpcError('INVALID_ARGUMENT', `The server ${duplicateName} is given twice: give each server once`);
   const keys = new ApiKeys(apiKeys);
   if (keys.isEmpty && !open) expectLoopback(host);
-  return { address, keys, cors: new Cors(options.cors ?? []), servers, routing };
+  return { address, keys, cors: new Cors(options.cors ?? []), servers, routing: routingOptions };
 }
 
 /**
@@ -225,26 +236,26 @@ function readOptions(options: GatewayOptions): GatewaySettings {
  */
 function withoutNetwork(join: JoinOptions): JoinOptions {
   if (join.runtime !== undefined) return join;
-  const system = resolveRuntime({});
-  const network = createMemoryNetwork({ clock: system.clock, random: system.random });
+  const systemRuntime = resolveRuntime({});
+  const network = createMemoryNetwork({ clock: systemRuntime.clock, random: systemRuntime.random });
   const transport = network.transport({ certificate: { commonName: 'gateway' } });
   const runtime = {
-    ...system,
+    ...systemRuntime,
     transport,
     datagrams: network.datagrams(),
     identity: { cert: IN_PROCESS, key: IN_PROCESS, ca: IN_PROCESS },
   };
-  const admin = process.env.RPCNET_ADMIN;
-  return { nodeId: 'gateway', ...(admin && { admin }), ...join, runtime };
+  const adminSetting = process.env.RPCNET_ADMIN;
+  return { nodeId: 'gateway', ...(adminSetting && { admin: adminSetting }), ...join, runtime };
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function expectLoopback(host: string): void {
-  const loopback = new BlockList();
-  loopback.addSubnet('127.0.0.0', 8);
-  loopback.addAddress('::1', 'ipv6');
+  const loopbackAddresses = new BlockList();
+  loopbackAddresses.addSubnet('127.0.0.0', 8);
+  loopbackAddresses.addAddress('::1', 'ipv6');
   const isLocal =
-    host === 'localhost' || (isIP(host) !== 0 && loopback.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
+    host === 'localhost' || (isIP(host) !== 0 && loopbackAddresses.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
   if (isLocal) return;
   const advice = 'Give it API keys (apiKeys or RPCNET_API_KEYS), or say that it is open (--open)';
   throw new RpcError(
@@ -255,7 +266,7 @@ function expectLoopback(host: string): void {
 
 const FIRST_CHECK_MS = 2_000;
 const PORT_ADVICE = 'choose another address with the option http';
-const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
+const GATEWAY_OPTION_NAMES: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
   servers: true,
   fallbacks: true,
   capacity: true,

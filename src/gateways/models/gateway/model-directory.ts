@@ -19,15 +19,15 @@ import { OllamaStatus } from './ollama-status.ts';
 export class ModelDirectory {
   readonly wait: ModelWait;
   readonly #catalog: Catalog;
-  readonly #lists: FreshLists;
-  readonly #ollama: OllamaStatus;
+  readonly #freshLists: FreshLists;
+  readonly #ollamaStatus: OllamaStatus;
   readonly #timeoutMs: number;
 
   constructor(workers: ClusterClient, catalog: Catalog, { clock, timeoutMs }: { clock: Clock; timeoutMs: number }) {
     this.wait = new ModelWait(workers.registry, clock, workers.waitForWorkerMs);
     this.#catalog = catalog;
-    this.#lists = new FreshLists(workers, clock);
-    this.#ollama = new OllamaStatus(workers, catalog, clock);
+    this.#freshLists = new FreshLists(workers, clock);
+    this.#ollamaStatus = new OllamaStatus(workers, catalog, clock);
     this.#timeoutMs = timeoutMs;
   }
 
@@ -50,13 +50,15 @@ export class ModelDirectory {
     if (path === '/')
       return {
         status: 200,
-        headers: TEXT_TYPE,
+        headers: PLAIN_TEXT_HEADERS,
         body: `${catalog.models.some(isOllamas) ? 'Ollama' : 'RpcNet'} is running`,
       };
-    if (OLLAMA_STATUS_PATHS.includes(path)) return jsonResponse(200, await this.#ollama.read(path));
-    const escaped = path.slice('/v1/models/'.length);
-    if (escaped === '') return jsonResponse(200, { object: 'list', data: catalog.models.map(toOpenAiModel) });
-    const name = new URLSearchParams(`id=${escaped.replaceAll('+', '%2B').replaceAll('&', '%26')}`).get('id') as string;
+    if (OLLAMA_STATUS_PATHS.includes(path)) return jsonResponse(200, await this.#ollamaStatus.read(path));
+    const escapedName = path.slice('/v1/models/'.length);
+    if (escapedName === '') return jsonResponse(200, { object: 'list', data: catalog.models.map(toOpenAiModel) });
+    const name = new URLSearchParams(`id=${escapedName.replaceAll('+', '%2B').replaceAll('&', '%26')}`).get(
+      'id',
+    ) as string;
     await this.waitFor(name, signal);
     const pool = catalog.poolOf(name);
     if (pool === undefined) throw this.unknownModel(name);
@@ -76,33 +78,34 @@ export class ModelDirectory {
       await catalog.settled();
       return name === undefined ? catalog.models.length > 0 : catalog.poolOf(name) !== undefined;
     };
-    if (!(await isKnown())) await this.wait.waitDuring(this.#lists.fetch(), isKnown);
+    if (!(await isKnown())) await this.wait.waitDuring(this.#freshLists.fetch(), isKnown);
     if (await this.wait.until(isKnown, { signal, timeoutMs: this.#timeoutMs })) return;
-    const what = name === undefined ? 'a model' : `the model "${shorten(name)}"`;
-    const message = `No server has ${what} yet, but servers may still be starting. Try again later. ${this.#knownModels()}`;
+    const modelDescription = name === undefined ? 'a model' : `the model "${shorten(name)}"`;
+    const message = `No server has ${modelDescription} yet, but servers may still be starting. Try again later. ${this.#knownModelsText()}`;
     throw new RequestError(503, 'unavailable', { message, param: 'model' });
   }
 
   unknownModel(model: unknown): RequestError {
-    const known = this.#knownModels();
+    const knownModelsText = this.#knownModelsText();
     if (typeof model !== 'string' || model === '')
       return new RequestError(400, 'missing_model', {
-        message: `The body needs "model", the name of a model. ${known}`,
+        message: `The body needs "model", the name of a model. ${knownModelsText}`,
         param: 'model',
       });
     return new RequestError(404, 'model_not_found', {
-      message: `The model "${shorten(model)}" does not exist. ${known}`,
+      message: `The model "${shorten(model)}" does not exist. ${knownModelsText}`,
       param: 'model',
     });
   }
 
-  #knownModels(): string {
-    const names = this.#catalog.models.map(({ name }) => name);
-    const more = names.splice(MAX_SHOWN_MODELS).length;
-    if (names.length === 0) return 'There is no model yet: start a server of --server, or run rpcnet expose beside one';
-    return `The models are: ${names.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+  #knownModelsText(): string {
+    const modelNames = this.#catalog.models.map(({ name }) => name);
+    const omittedCount = modelNames.splice(MAX_SHOWN_MODELS).length;
+    if (modelNames.length === 0)
+      return 'There is no model yet: start a server of --server, or run rpcnet expose beside one';
+    return `The models are: ${modelNames.join(', ')}${omittedCount > 0 ? ` and ${omittedCount} more` : ''}`;
   }
 }
 
-const TEXT_TYPE = { 'content-type': 'text/plain; charset=utf-8' };
+const PLAIN_TEXT_HEADERS = { 'content-type': 'text/plain; charset=utf-8' };
 const MAX_SHOWN_MODELS = 50;

@@ -1,7 +1,7 @@
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { assertNever } from '../../../base/util/assert-never.ts';
 import { shorten } from '../../../base/util/shorten.ts';
-import { isMainServer, MODEL_TAG, PATH_TAG } from '../../../cluster/admin/model-tags.ts';
+import { isMainServer, MODEL_TAG_PREFIX, PATH_TAG_PREFIX } from '../../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import type { ServiceMeters } from '../../../rpc/meters/service-meter.ts';
 import type { Runtime } from '../../../rpc/runtime.ts';
@@ -10,16 +10,16 @@ import { jsonResponse } from '../../http/route.ts';
 import type { SentResponse } from '../../http/send-response.ts';
 import { readPassthrough } from '../dialects/dialect.ts';
 import { type ModelBody, readModelBody, withModel } from '../dialects/model-body.ts';
-import { OLLAMA } from '../dialects/ollama.ts';
-import { OPENAI } from '../dialects/openai.ts';
+import { OLLAMA_DIALECT } from '../dialects/ollama.ts';
+import { OPENAI_DIALECT } from '../dialects/openai.ts';
 import { readPrompt } from '../dialects/prompt.ts';
 import {
   dialectOf,
+  INFERENCE_ROUTES,
   type InferenceRoute,
   needsModels,
   OVERRIDABLE_ROUTES,
   PATHS_WITHOUT_V1,
-  ROUTES,
   STORED_RESPONSE_PATH,
 } from '../dialects/routes.ts';
 import { isListedByOllama } from '../relay/offers.ts';
@@ -72,10 +72,10 @@ export class ModelRouter {
   readonly #node: RouterHost;
   readonly #catalog: Catalog;
   readonly #directory: ModelDirectory;
-  readonly #pool: PoolSettings;
-  readonly #memory: BodyMemory;
+  readonly #poolSettings: PoolSettings;
+  readonly #bodyMemory: BodyMemory;
   /** Maps each request that holds a slot, or waits for one, to the name of its model's meter. */
-  readonly #running = new Map<AbortSignal, string>();
+  readonly #meterNameByRequest = new Map<AbortSignal, string>();
 
   constructor(node: RouterHost, catalog: Catalog, { resume, maxBodyBytes, timeoutMs, stallMs }: RouterSettings) {
     const { runtime, serviceMeters } = node.server;
@@ -84,7 +84,7 @@ export class ModelRouter {
     this.#node = node;
     this.#catalog = catalog;
     this.#directory = new ModelDirectory(node.workers, catalog, { clock, timeoutMs });
-    this.#pool = {
+    this.#poolSettings = {
       workers: node.workers,
       clock,
       failedPrompts: new FailedPrompts(clock),
@@ -98,14 +98,15 @@ export class ModelRouter {
       timeoutMs,
       stallMs,
       maxResponseBytes: maxBufferedBytes / 2,
-      toPublic,
+      toPublic: toPublicError,
     };
-    this.#memory = new BodyMemory(runtime, { maxBodyBytes, maxBufferedBytes });
+    this.#bodyMemory = new BodyMemory(runtime, { maxBodyBytes, maxBufferedBytes });
     serviceMeters.isModelGateway = true;
     serviceMeters.callers.add(() => {
-      const counts = new Map(catalog.models.map(({ name }) => [MODEL_TAG + name, 0]));
-      for (const name of this.#running.values()) counts.set(name, (counts.get(name) ?? 0) + 1);
-      return [...counts].map(([name, count]) => ({
+      const requestsByModel = new Map(catalog.models.map(({ name }) => [MODEL_TAG_PREFIX + name, 0]));
+      for (const name of this.#meterNameByRequest.values())
+        requestsByModel.set(name, (requestsByModel.get(name) ?? 0) + 1);
+      return [...requestsByModel].map(([name, count]) => ({
         name,
         count: Math.max(0, count - (serviceMeters.byName.get(name)?.waiting ?? 0)),
       }));
@@ -130,7 +131,7 @@ export class ModelRouter {
 
   /** Returns the error response for a request that is not sent to any server. */
   refuse({ target, signal, record }: ClientRequest, error: RpcError): SentResponse {
-    const publicError = toPublic(error, signal);
+    const publicError = toPublicError(error, signal);
     const path = pathOf(target);
     // Only server-side errors are logged, because the message of an error about the request may
     // quote the prompt.
@@ -143,8 +144,8 @@ export class ModelRouter {
 
   /** Releases the resources of the request with this signal, which has ended. Idempotent. */
   end(signal: AbortSignal): void {
-    this.#running.delete(signal);
-    this.#memory.release(signal);
+    this.#meterNameByRequest.delete(signal);
+    this.#bodyMemory.release(signal);
   }
 
   /** Whether any server explicitly exposes the path. */
@@ -155,34 +156,36 @@ export class ModelRouter {
   async #respond(request: ClientRequest): Promise<SentResponse> {
     const { method, target, record, signal } = request;
     const path = pathOf(target);
-    const listed = this.#serversOfPath(method, path);
-    const route = ROUTES.get(path) ?? (listed ? undefined : OVERRIDABLE_ROUTES.get(path));
-    if (listed === undefined && PATHS_WITHOUT_V1.includes(path))
+    const pathServers = this.#serversOfPath(method, path);
+    const route = INFERENCE_ROUTES.get(path) ?? (pathServers ? undefined : OVERRIDABLE_ROUTES.get(path));
+    if (pathServers === undefined && PATHS_WITHOUT_V1.includes(path))
       return this.#respond({ ...request, target: `/v1${target}` });
     record.path =
-      method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, listed !== undefined) : undefined;
+      method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, pathServers !== undefined) : undefined;
     if (record.path !== undefined) return this.#directory.respond(path, signal);
-    if (route === undefined && listed === undefined) {
+    if (route === undefined && pathServers === undefined) {
       const advice = 'OpenAI clients need a base URL that ends with /v1. A server passes other paths only with --path';
       throw new RequestError(404, 'unknown_url', {
         message: `There is nothing at ${method} ${shorten(path)}. ${advice}`,
       });
     }
-    record.path = route ? path : listed?.pattern;
-    if (method !== 'POST' && listed === undefined)
+    record.path = route ? path : pathServers?.pattern;
+    if (method !== 'POST' && pathServers === undefined)
       throw new RequestError(405, 'method_not_allowed', {
         message: `Expected POST, got ${method}`,
         headers: { allow: 'POST' },
       });
     const isInference = route !== undefined && method === 'POST';
-    const bytes = await this.#memory.read(
+    const bodyBytes = await this.#bodyMemory.read(
       isInference ? request.body : { ...request.body, encoding: undefined },
       signal,
     );
     const headers = request.headers.filter(([name]) => !(isInference && name === 'content-encoding'));
     if (headerOf(headers, 'x-request-id') === undefined) headers.push(['x-request-id', record.id]);
-    const read = { method, target, headers, signal, record, bytes, path };
-    return isInference ? this.#infer(read, route, listed) : this.#forward(read, listed as PathPool);
+    const requestWithBody = { method, target, headers, signal, record, bytes: bodyBytes, path };
+    return isInference
+      ? this.#runInference(requestWithBody, route, pathServers)
+      : this.#forward(requestWithBody, pathServers as PathPool);
   }
 
   #serversOfPath(method: string, path: string): PathPool | undefined {
@@ -195,33 +198,40 @@ export class ModelRouter {
     );
   }
 
-  async #infer(request: RequestWithBody, route: InferenceRoute, listed: PathPool | undefined): Promise<SentResponse> {
+  async #runInference(
+    request: RequestWithBody,
+    route: InferenceRoute,
+    listed: PathPool | undefined,
+  ): Promise<SentResponse> {
     const { path, bytes, signal } = request;
-    const choice = await this.#choose({ path, bytes, body: this.#readBody(request, route.modelAlias), listed }, signal);
-    switch (choice.kind) {
+    const serverChoice = await this.#chooseServers(
+      { path, bytes, body: this.#readBody(request, route.modelAlias), listed },
+      signal,
+    );
+    switch (serverChoice.kind) {
       case 'model': {
-        const inference = new PoolRequest(this.#toInference(request, route, choice), this.#pool);
+        const inference = new PoolRequest(this.#toInference(request, route, serverChoice), this.#poolSettings);
         const response = await inference.respond();
-        return inference.lacksRoute && choice.fallback ? this.#forward(request, choice.fallback) : response;
+        return inference.lacksRoute && serverChoice.fallback ? this.#forward(request, serverChoice.fallback) : response;
       }
       case 'path':
-        return this.#forward(request, choice.pool);
+        return this.#forward(request, serverChoice.pool);
       case 'unknownModel':
-        throw this.#directory.unknownModel(choice.model);
+        throw this.#directory.unknownModel(serverChoice.model);
       case 'unreadable':
-        throw choice.error;
+        throw serverChoice.error;
       default:
-        return assertNever(choice, 'choice of servers');
+        return assertNever(serverChoice, 'choice of servers');
     }
   }
 
-  async #choose(request: InferenceRequest, signal: AbortSignal): Promise<ServerChoice> {
-    const choice = chooseServers(request, this.#catalog);
-    if (choice.kind === 'unknownModel') {
-      const name = typeof choice.model === 'string' && choice.model !== '' ? choice.model : undefined;
+  async #chooseServers(request: InferenceRequest, signal: AbortSignal): Promise<ServerChoice> {
+    const serverChoice = chooseServers(request, this.#catalog);
+    if (serverChoice.kind === 'unknownModel') {
+      const name = typeof serverChoice.model === 'string' && serverChoice.model !== '' ? serverChoice.model : undefined;
       if (name !== undefined || !needsModels(request.path)) await this.#directory.waitFor(name, signal);
-    } else if (choice.isProvisional) await this.#catalog.settled();
-    else return choice;
+    } else if (serverChoice.isProvisional) await this.#catalog.settled();
+    else return serverChoice;
     return chooseServers(request, this.#catalog);
   }
 
@@ -232,34 +242,35 @@ export class ModelRouter {
   ): RoutedRequest {
     const { method, target, bytes, signal, record } = request;
     const { json, model } = body;
-    const meterName = MODEL_TAG + pool.name;
-    const format = route.fillsPrefixCache && route.dialect.prompt;
-    const member = format?.conversation.find((name) => json?.body.unclosedValue(name) !== undefined);
-    const conversation = (member && json?.body.unclosedValue(member)) || bytes;
-    const prompt = json && format && member ? readPrompt(json, member, format) : undefined;
+    const meterName = MODEL_TAG_PREFIX + pool.name;
+    const promptFormat = route.fillsPrefixCache && route.dialect.prompt;
+    const conversationField = promptFormat?.conversation.find((name) => json?.body.unclosedValue(name) !== undefined);
+    const conversation = (conversationField && json?.body.unclosedValue(conversationField)) || bytes;
+    const prompt =
+      json && promptFormat && conversationField ? readPrompt(json, conversationField, promptFormat) : undefined;
     const affinity = prompt && {
       affinity: { prefixOf: conversation.toString('latin1', 0, PROMPT_PREFIX_BYTES), prompt },
     };
-    const streams = body.stream ?? route.streamsByDefault ?? false;
+    const isStreaming = body.stream ?? route.streamsByDefault ?? false;
     // By default, curl labels a JSON body as a form, so the content type is corrected for the
     // server.
     const headers = json
-      ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE]
+      ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE_HEADER]
       : request.headers;
     record.model = pool.name;
     record.enter(this.#node.server.serviceMeters.of(meterName));
     const { isSlotless = false } = route;
-    const ollamaOptions = route.dialect === OLLAMA ? json?.value.options : undefined;
-    if (!isSlotless) this.#running.set(signal, meterName);
+    const ollamaOptions = route.dialect === OLLAMA_DIALECT ? json?.value.options : undefined;
+    if (!isSlotless) this.#meterNameByRequest.set(signal, meterName);
     return {
       request: { method, target, headers, body: bytes },
       filter: pool.filter,
       dialect: route.dialect,
-      streams,
+      streams: isStreaming,
       isSlotless,
       hasStoredHistory: Boolean(json?.value.previous_response_id),
       prompt: conversation,
-      read: route.dialect.prepare(streams ? json : undefined),
+      read: route.dialect.prepare(isStreaming ? json : undefined),
       bodyAt: model === undefined ? undefined : createModelRenamer(pool, model, headerOf(headers, 'content-type')),
       modelAt:
         json && !isSlotless
@@ -280,25 +291,26 @@ export class ModelRouter {
     const contentType = headerOf(headers, 'content-type');
     // Servers have model routes that the gateway does not know, such as vLLM's `/v1/score`. If the
     // body names a model, the request goes to a server with that model.
-    const mayNameModel = path.startsWith('/v1/') && !ROUTES.has(path) && contentType?.startsWith('application/json');
+    const mayNameModel =
+      path.startsWith('/v1/') && !INFERENCE_ROUTES.has(path) && contentType?.startsWith('application/json');
     const body = mayNameModel ? this.#readBody(request) : undefined;
     const model = body instanceof RpcError ? undefined : body?.model;
     const pool = typeof model === 'string' ? this.#catalog.poolOf(model, pattern) : undefined;
     const options = callOptionsOf(request, isIdempotent || method === 'GET' || method === 'HEAD');
     const isSlotless = method === 'GET' && pattern === STORED_RESPONSE_PATH;
     record.model = pool?.name;
-    record.enter(this.#node.server.serviceMeters.of(PATH_TAG + pattern));
-    const routed = {
+    record.enter(this.#node.server.serviceMeters.of(PATH_TAG_PREFIX + pattern));
+    const routedRequest = {
       request: { method, target, headers, body: bytes },
       filter: pool?.filter ?? filter,
       streams: false,
       options,
       record,
     };
-    const bodyAt = pool && createModelRenamer(pool, model, contentType);
+    const bodyForWorker = pool && createModelRenamer(pool, model, contentType);
     return new PoolRequest(
-      { ...routed, dialect: OPENAI, read: readPassthrough, bodyAt, isSlotless },
-      this.#pool,
+      { ...routedRequest, dialect: OPENAI_DIALECT, read: readPassthrough, bodyAt: bodyForWorker, isSlotless },
+      this.#poolSettings,
     ).respond();
   }
 
@@ -308,7 +320,7 @@ export class ModelRouter {
    */
   #readBody({ bytes, headers }: RequestWithBody, modelAlias?: string): ModelBody | RpcError {
     try {
-      const body = readModelBody(bytes, headerOf(headers, 'content-type'), this.#memory.maxParsedBytes);
+      const body = readModelBody(bytes, headerOf(headers, 'content-type'), this.#bodyMemory.maxParsedBytes);
       return modelAlias === undefined || body.model ? body : { ...body, model: body.json?.value[modelAlias] };
     } catch (error) {
       return RpcError.from(error);
@@ -345,7 +357,7 @@ function pathOf(target: string): string {
   return target.split('?', 1)[0] as string;
 }
 
-function toPublic(error: RpcError, signal: AbortSignal): OpenAiError {
+function toPublicError(error: RpcError, signal: AbortSignal): OpenAiError {
   if (signal.reason === GATEWAY_CLOSED)
     return toOpenAiError(new RequestError(503, 'unavailable', { message: GATEWAY_CLOSED.message }));
   return toOpenAiError(
@@ -363,4 +375,4 @@ export const REQUEST_ENDED: RpcError = new RpcError('CANCELLED', 'The HTTP reque
  * failing.
  */
 const PROMPT_PREFIX_BYTES = 256;
-const JSON_TYPE = ['content-type', 'application/json'] as const;
+const JSON_TYPE_HEADER = ['content-type', 'application/json'] as const;

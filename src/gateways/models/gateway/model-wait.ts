@@ -14,9 +14,9 @@ export class ModelWait {
   readonly #clock: Clock;
   readonly #waitMs: number;
   /** For each server, by node id, the time until which the server counts as starting. */
-  readonly #servers = new Map<string, { readonly epoch: number; readonly until: number }>();
-  readonly #waiting = new Set<Deferred<void>>();
-  #startupEndsAt = PAST;
+  readonly #startupByServer = new Map<string, { readonly epoch: number; readonly until: number }>();
+  readonly #changeWaiters = new Set<Deferred<void>>();
+  #startupEndsAt = DISTANT_PAST;
 
   constructor(registry: Pick<WorkerRegistry, 'workers' | 'subscribe'>, clock: Clock, waitMs: number) {
     this.#clock = clock;
@@ -24,8 +24,8 @@ export class ModelWait {
     for (const worker of registry.workers()) this.#recordWorker(worker);
     registry.subscribe(({ kind, worker }) => {
       if (kind === 'workerJoined' || kind === 'workerUpdated') this.#recordWorker(worker);
-      else this.#servers.delete(worker.nodeId);
-      for (const change of this.#waiting) change.resolve();
+      else this.#startupByServer.delete(worker.nodeId);
+      for (const changeWaiter of this.#changeWaiters) changeWaiter.resolve();
     });
   }
 
@@ -39,7 +39,7 @@ export class ModelWait {
 
   /** Whether a server is new, and has not listed its models yet. */
   isStarting({ nodeId }: Worker): boolean {
-    return (this.#servers.get(nodeId)?.until ?? PAST) > this.#clock.now();
+    return (this.#startupByServer.get(nodeId)?.until ?? DISTANT_PAST) > this.#clock.now();
   }
 
   /**
@@ -47,14 +47,14 @@ export class ModelWait {
    * worker changes.
    */
   async waitDuring(task: Promise<void>, isKnown: () => Promise<boolean>): Promise<void> {
-    const ended = task.then(() => true);
+    const taskEnded = task.then(() => true);
     for (;;) {
-      const change = new Deferred<void>();
-      this.#waiting.add(change);
+      const nextChange = new Deferred<void>();
+      this.#changeWaiters.add(nextChange);
       try {
-        if ((await isKnown()) || (await Promise.race([ended, change.promise]))) return;
+        if ((await isKnown()) || (await Promise.race([taskEnded, nextChange.promise]))) return;
       } finally {
-        this.#waiting.delete(change);
+        this.#changeWaiters.delete(nextChange);
       }
     }
   }
@@ -71,34 +71,38 @@ export class ModelWait {
     const clock = this.#clock;
     const endsAt = clock.now() + Math.min(this.#waitMs, timeoutMs || this.#waitMs);
     for (;;) {
-      const change = new Deferred<void>();
-      this.#waiting.add(change);
+      const nextChange = new Deferred<void>();
+      this.#changeWaiters.add(nextChange);
       try {
         if (await isKnown()) return true;
-        const startingUntil = Math.max(this.#startupEndsAt, ...[...this.#servers.values()].map(({ until }) => until));
+        const startingUntil = Math.max(
+          this.#startupEndsAt,
+          ...[...this.#startupByServer.values()].map(({ until }) => until),
+        );
         if (startingUntil <= clock.now()) return true;
         if (
-          (await waitFor(change.promise, { clock, signal, ms: Math.min(endsAt, startingUntil) - clock.now() })) !==
+          (await waitFor(nextChange.promise, { clock, signal, ms: Math.min(endsAt, startingUntil) - clock.now() })) !==
           'done'
         )
           return false;
       } finally {
-        this.#waiting.delete(change);
+        this.#changeWaiters.delete(nextChange);
       }
     }
   }
 
   #recordWorker({ nodeId, epoch, tags }: Worker): void {
     if (!(SERVER_TAG in tags)) return;
-    if (LIST_TAG in tags || isServing(tags, MODEL_SERVICE)) this.#servers.set(nodeId, { epoch, until: PAST });
-    else if (this.#servers.get(nodeId)?.epoch !== epoch)
-      this.#servers.set(nodeId, { epoch, until: this.#clock.now() + STARTING_MS });
+    if (LIST_TAG in tags || isServing(tags, MODEL_SERVICE))
+      this.#startupByServer.set(nodeId, { epoch, until: DISTANT_PAST });
+    else if (this.#startupByServer.get(nodeId)?.epoch !== epoch)
+      this.#startupByServer.set(nodeId, { epoch, until: this.#clock.now() + MAX_SERVER_STARTUP_MS });
   }
 }
 
-const PAST: number = Number.NEGATIVE_INFINITY;
+const DISTANT_PAST: number = Number.NEGATIVE_INFINITY;
 /**
  * How long a new server counts as starting. A large model takes minutes to load, and vLLM does not
  * respond during that time.
  */
-const STARTING_MS = 600_000;
+const MAX_SERVER_STARTUP_MS = 600_000;

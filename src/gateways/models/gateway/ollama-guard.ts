@@ -33,27 +33,27 @@ export interface GuardedRequest {
   readonly maxResponseBytes: number;
   readonly send: (request: RelayedRequest) => AsyncIterableIterator<ResponsePart>;
   /** Returns the body of the server's list of loaded or of installed models. */
-  readonly listModels: (path: ListPath) => Promise<unknown>;
+  readonly listModels: (path: ModelListPath) => Promise<unknown>;
 }
 
-type ListPath = '/api/ps' | '/api/tags';
+type ModelListPath = '/api/ps' | '/api/tags';
 
 /**
  * Sends the request to Ollama and yields the response, if Ollama's context is known to be long
  * enough. Otherwise yields the earlier server's refusal.
  */
 export class OllamaGuard implements AsyncIterator<ResponsePart> {
-  readonly #guarded: GuardedRequest;
-  readonly #parts = this.#run();
-  #call: AsyncIterableIterator<ResponsePart> | undefined;
+  readonly #guardedRequest: GuardedRequest;
+  readonly #responseParts = this.#relayGuarded();
+  #relayCall: AsyncIterableIterator<ResponsePart> | undefined;
   #isCancelled = false;
 
   constructor(guarded: GuardedRequest) {
-    this.#guarded = guarded;
+    this.#guardedRequest = guarded;
   }
 
   next(): Promise<IteratorResult<ResponsePart>> {
-    return this.#parts.next();
+    return this.#responseParts.next();
   }
 
   /**
@@ -62,16 +62,16 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
    */
   async return(): Promise<IteratorResult<ResponsePart>> {
     this.#isCancelled = true;
-    await this.#call?.return?.();
+    await this.#relayCall?.return?.();
     return DONE;
   }
 
-  async *#run(): AsyncGenerator<ResponsePart> {
-    const { request, tokens, refusal, send } = this.#guarded;
-    const fits = Number.isFinite(tokens) && tokens <= (await this.#contextLength());
+  async *#relayGuarded(): AsyncGenerator<ResponsePart> {
+    const { request, tokens, refusal, send } = this.#guardedRequest;
+    const fitsContext = Number.isFinite(tokens) && tokens <= (await this.#contextLength());
     if (this.#isCancelled) return;
-    this.#call = fits ? send(request) : undefined;
-    yield* this.#call ?? [{ head: { status: refusal.status, headers: refusal.headers }, bytes: refusal.body }];
+    this.#relayCall = fitsContext ? send(request) : undefined;
+    yield* this.#relayCall ?? [{ head: { status: refusal.status, headers: refusal.headers }, bytes: refusal.body }];
   }
 
   /**
@@ -82,36 +82,37 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
   async #contextLength(): Promise<number> {
     // Loading can take minutes, so first check that the server can list its loaded models.
     // Otherwise the context length could not be read afterwards.
-    if ((await this.#list('/api/ps')) === undefined) return 0;
+    if ((await this.#listModels('/api/ps')) === undefined) return 0;
     // Without an input, `/api/embed` only loads the model. This works for every kind of model.
-    if ((await this.#post('/api/embed', this.#guarded.model)) === undefined) return 0;
-    const length = (await this.#findLoaded())?.context_length;
-    return typeof length === 'number' ? length : 0;
+    if ((await this.#postJson('/api/embed', this.#guardedRequest.model)) === undefined) return 0;
+    const contextLength = (await this.#findLoadedModel())?.context_length;
+    return typeof contextLength === 'number' ? contextLength : 0;
   }
 
   /**
    * Returns the entry of `/api/ps` that serves the model. Ollama runs all models that have the same
    * weights in one process, and lists that process only under the name that loaded it.
    */
-  async #findLoaded(): Promise<JsonObject | undefined> {
-    const { model } = this.#guarded.model;
-    const hasName = ({ name }: JsonObject): boolean => keyOf(String(name)) === keyOf(model);
-    const loaded = (await this.#list('/api/ps')) ?? [];
-    if (loaded.length === 0 || loaded.some(hasName)) return loaded.find(hasName);
+  async #findLoadedModel(): Promise<JsonObject | undefined> {
+    const { model } = this.#guardedRequest.model;
+    const hasName = ({ name }: JsonObject): boolean => modelKeyOf(String(name)) === modelKeyOf(model);
+    const loadedModels = (await this.#listModels('/api/ps')) ?? [];
+    if (loadedModels.length === 0 || loadedModels.some(hasName)) return loadedModels.find(hasName);
     // A copy made by `ollama cp` has the same digest, even after its name has been deleted.
-    const digest = (await this.#list('/api/tags'))?.find(hasName)?.digest;
-    const copy = loaded.find((entry) => digest !== undefined && entry.digest === digest);
-    if (copy !== undefined) return copy;
+    const digest = (await this.#listModels('/api/tags'))?.find(hasName)?.digest;
+    const sameDigestModel = loadedModels.find((entry) => digest !== undefined && entry.digest === digest);
+    if (sameDigestModel !== undefined) return sameDigestModel;
     // A model derived by `ollama create` has its own digest, and shares only the weights file with
     // its base model.
-    const weights = await this.#weightsFile(model);
-    if (weights === undefined) return undefined;
-    for (const entry of loaded) if ((await this.#weightsFile(String(entry.name))) === weights) return entry;
+    const weightsFile = await this.#weightsFile(model);
+    if (weightsFile === undefined) return undefined;
+    for (const loadedModel of loadedModels)
+      if ((await this.#weightsFile(String(loadedModel.name))) === weightsFile) return loadedModel;
     return undefined;
   }
 
   async #weightsFile(model: string): Promise<string | undefined> {
-    const modelInfo = parseJson((await this.#post('/api/show', { model })) ?? '');
+    const modelInfo = parseJson((await this.#postJson('/api/show', { model })) ?? '');
     return isObject(modelInfo) ? /^FROM (.+)$/mu.exec(String(modelInfo.modelfile))?.[1] : undefined;
   }
 
@@ -119,14 +120,14 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
    * Posts JSON to Ollama, and returns the response's body if the status is 200. Sends nothing once
    * the client has disconnected.
    */
-  async #post(target: string, json: OllamaModel): Promise<string | undefined> {
+  async #postJson(target: string, json: OllamaModel): Promise<string | undefined> {
     if (this.#isCancelled) return undefined;
-    const { request, send, maxResponseBytes } = this.#guarded;
-    this.#call = send({ ...request, target, body: Buffer.from(JSON.stringify(json)) });
+    const { request, send, maxResponseBytes } = this.#guardedRequest;
+    this.#relayCall = send({ ...request, target, body: Buffer.from(JSON.stringify(json)) });
     let status: number | undefined;
     let receivedBytes = 0;
     const chunks: Uint8Array[] = [];
-    for await (const { head, bytes } of this.#call) {
+    for await (const { head, bytes } of this.#relayCall) {
       status ??= head?.status;
       receivedBytes += bytes.length;
       if (receivedBytes > maxResponseBytes) return undefined;
@@ -135,12 +136,12 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     return status === 200 ? Buffer.concat(chunks).toString() : undefined;
   }
 
-  async #list(path: ListPath): Promise<readonly JsonObject[] | undefined> {
-    const list = await this.#guarded.listModels(path).catch(() => undefined);
-    return isObject(list) && Array.isArray(list.models) ? list.models.filter(isObject) : undefined;
+  async #listModels(path: ModelListPath): Promise<readonly JsonObject[] | undefined> {
+    const modelList = await this.#guardedRequest.listModels(path).catch(() => undefined);
+    return isObject(modelList) && Array.isArray(modelList.models) ? modelList.models.filter(isObject) : undefined;
   }
 }
 
-function keyOf(name: string): string {
+function modelKeyOf(name: string): string {
   return withoutLatest(name.toLowerCase());
 }

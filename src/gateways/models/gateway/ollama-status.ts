@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { waitFor } from '../../../base/util/wait.ts';
-import { CONTINUES_TAG, MODEL_SERVICE, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
+import { CONTINUES_TEXT_TAG, MODEL_SERVICE, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
 import { toOllamaModel } from '../dialects/ollama.ts';
@@ -20,7 +20,7 @@ export class OllamaStatus {
    * The running round of requests to the servers, for each path. Clients that ask at the same time
    * share one round.
    */
-  readonly #rounds = new Map<string, Promise<readonly Report[]>>();
+  readonly #pendingQueryByPath = new Map<string, Promise<readonly OllamaReport[]>>();
 
   constructor(workers: ClusterClient, catalog: Catalog, clock: Clock) {
     this.#workers = workers;
@@ -30,29 +30,31 @@ export class OllamaStatus {
 
   /** Returns the combined response body for `/api/tags`, `/api/ps` or `/api/version`. */
   async read(path: string): Promise<JsonObject> {
-    const round = this.#rounds.get(path) ?? this.#askAll(path).finally(() => this.#rounds.delete(path));
-    this.#rounds.set(path, round);
-    const reports = await round;
+    const pendingQuery =
+      this.#pendingQueryByPath.get(path) ??
+      this.#queryAllServers(path).finally(() => this.#pendingQueryByPath.delete(path));
+    this.#pendingQueryByPath.set(path, pendingQuery);
+    const reports = await pendingQuery;
     if (path === '/api/version') return { version: oldestVersion(reports) };
-    const entries = new Map(reports.flatMap((report) => this.#entriesOf(report)));
+    const entriesByModel = new Map(reports.flatMap((report) => this.#entriesOf(report)));
     const models = this.#catalog.models.flatMap((model) => {
       const { name } = model;
-      const entry = entries.get(withoutLatest(name));
+      const entry = entriesByModel.get(withoutLatest(name));
       return entry || path === '/api/tags' ? [{ ...toOllamaModel(model), ...entry, name, model: name }] : [];
     });
     return { models };
   }
 
-  async #askAll(path: string): Promise<readonly Report[]> {
-    const reports: Report[] = [];
-    const ask = async (worker: Worker): Promise<void> => {
+  async #queryAllServers(path: string): Promise<readonly OllamaReport[]> {
+    const reports: OllamaReport[] = [];
+    const queryServer = async (worker: Worker): Promise<void> => {
       const body = await askOllama(this.#workers, worker, path);
       if (isObject(body)) reports.push({ worker, body });
     };
     // A server is left out if it is slow, or if its sidecar lacks `ollamaStatusMethod`.
-    await waitFor(Promise.allSettled(this.#workers.registry.workers().filter(mayBeOllama).map(ask)), {
+    await waitFor(Promise.allSettled(this.#workers.registry.workers().filter(mayBeOllama).map(queryServer)), {
       clock: this.#clock,
-      ms: TIMEOUT_MS,
+      ms: STATUS_TIMEOUT_MS,
     });
     return reports.toSorted((a, b) => (a.worker.nodeId < b.worker.nodeId ? -1 : 1));
   }
@@ -61,11 +63,11 @@ export class OllamaStatus {
    * Returns the report's entries for the models that the worker offers, keyed by the names that the
    * gateway's clients use.
    */
-  #entriesOf({ worker, body: { models } }: Report): [string, JsonObject][] {
-    const entries = Array.isArray(models) ? models.filter(isObject) : [];
-    const byName = new Map(entries.map((entry) => [withoutLatest(String(entry.name)), entry]));
+  #entriesOf({ worker, body: { models } }: OllamaReport): [string, JsonObject][] {
+    const modelEntries = Array.isArray(models) ? models.filter(isObject) : [];
+    const entriesByName = new Map(modelEntries.map((entry) => [withoutLatest(String(entry.name)), entry]));
     return this.#catalog.offersAt(worker).models.flatMap(({ name, ownName }) => {
-      const entry = byName.get(withoutLatest(ownName));
+      const entry = entriesByName.get(withoutLatest(ownName));
       return entry ? [[withoutLatest(name), entry]] : [];
     });
   }
@@ -76,24 +78,24 @@ export class OllamaStatus {
  * @throws RpcError
  */
 export async function askOllama(workers: ClusterClient, worker: Worker, path: string): Promise<unknown> {
-  const bytes = await workers.callInternal(worker, ollamaStatusMethod, {
+  const responseBytes = await workers.callInternal(worker, ollamaStatusMethod, {
     request: Buffer.from(path),
-    timeoutMs: TIMEOUT_MS,
+    timeoutMs: STATUS_TIMEOUT_MS,
   });
-  return parseJson(Buffer.from(bytes).toString());
+  return parseJson(Buffer.from(responseBytes).toString());
 }
 
-interface Report {
+interface OllamaReport {
   readonly worker: Worker;
   readonly body: JsonObject;
 }
 
 /**
- * Whether a worker is a ready model server that could be Ollama. A worker with `CONTINUES_TAG` is
- * not Ollama, because among model servers only llama.cpp, vLLM and SGLang get that tag.
+ * Whether a worker is a ready model server that could be Ollama. A worker with `CONTINUES_TEXT_TAG`
+ * is not Ollama, because among model servers only llama.cpp, vLLM and SGLang get that tag.
  */
 function mayBeOllama({ tags, health }: Worker): boolean {
-  return health === 'healthy' && SERVER_TAG in tags && !(CONTINUES_TAG in tags) && isServing(tags, MODEL_SERVICE);
+  return health === 'healthy' && SERVER_TAG in tags && !(CONTINUES_TEXT_TAG in tags) && isServing(tags, MODEL_SERVICE);
 }
 
 /**
@@ -101,9 +103,9 @@ function mayBeOllama({ tags, health }: Worker): boolean {
  * features to use. The default, 0.0.0, is what Ollama itself reports when it does not know its
  * version.
  */
-function oldestVersion(reports: readonly Report[]): string {
+function oldestVersion(reports: readonly OllamaReport[]): string {
   const versions = reports.map(({ body }) => body.version).filter((version) => typeof version === 'string');
   return versions.sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))[0] ?? '0.0.0';
 }
 
-const TIMEOUT_MS = 2_000;
+const STATUS_TIMEOUT_MS = 2_000;

@@ -40,9 +40,11 @@ export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<Rout
     throw invalidArgument('node', 'what joinCluster or createPool returns', node);
   expectNames('', options, ROUTING_OPTIONS);
   const settings = readRoutingOptions(options as RoutingOptions);
-  const pool = new PoolFetch(node instanceof Pool ? routeFromOutside(node, settings) : createRouting(node, settings));
+  const fetcher = new PoolFetch(
+    node instanceof Pool ? routeFromOutside(node, settings) : createRouting(node, settings),
+  );
   return async (input, init) =>
-    pool.fetch(new Request(typeof input === 'string' ? new URL(input, PLACEHOLDER_ORIGIN) : input, init));
+    fetcher.fetch(new Request(typeof input === 'string' ? new URL(input, PLACEHOLDER_ORIGIN) : input, init));
 }
 
 /**
@@ -85,19 +87,26 @@ class PoolFetch {
 
   /** Sends the request, and follows redirects as section 4.4 of the Fetch Standard specifies. */
   async fetch(first: Request): Promise<Response> {
-    for (let request = first, redirects = 0; ; redirects++) {
-      const sent: Uint8Array[] = [];
-      const response = await this.#send(request, sent);
+    for (let request = first, redirectCount = 0; ; redirectCount++) {
+      const sentChunks: Uint8Array[] = [];
+      const response = await this.#send(request, sentChunks);
       const location =
-        REDIRECTS.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
+        REDIRECT_STATUSES.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
       if (location === null)
-        return Object.defineProperties(response, { url: { value: request.url }, redirected: { value: redirects > 0 } });
+        return Object.defineProperties(response, {
+          url: { value: request.url },
+          redirected: { value: redirectCount > 0 },
+        });
       await response.body?.cancel();
-      if (first.redirect === 'error' || redirects === MAX_REDIRECTS)
+      if (first.redirect === 'error' || redirectCount === MAX_REDIRECTS)
         throw new TypeError(
-          `fetch failed: ${request.url} redirects to ${location}${redirects > 0 ? `, after ${redirects} redirects` : ''}`,
+          `fetch failed: ${request.url} redirects to ${location}${redirectCount > 0 ? `, after ${redirectCount} redirects` : ''}`,
         );
-      request = redirected(request, { url: new URL(location, request.url), status: response.status, sent });
+      request = redirectedRequest(request, {
+        url: new URL(location, request.url),
+        status: response.status,
+        sent: sentChunks,
+      });
       if (new URL(request.url).origin !== new URL(first.url).origin) return fetch(request);
     }
   }
@@ -109,24 +118,24 @@ class PoolFetch {
   async #send(request: Request, sent: Uint8Array[]): Promise<Response> {
     const { method, signal: aborted } = request;
     aborted.throwIfAborted();
-    const ended = new AbortController();
-    const { signal } = ended;
+    const endController = new AbortController();
+    const { signal } = endController;
     const record = new RequestRecord(this.#log, request.headers.get('x-request-id'));
     const { pathname, search } = new URL(request.url);
     // The listener references `request` to keep it from being garbage-collected. A `Request`'s
     // signal follows the caller's signal only as long as the `Request` is alive.
-    const removeAbortListener = onAbort(aborted, () => end(undefined, request));
-    const end = (status?: number, _request?: Request): void => {
+    const removeAbortListener = onAbort(aborted, () => endRequest(undefined, request));
+    const endRequest = (status?: number, _request?: Request): void => {
       if (signal.aborted) return;
       removeAbortListener();
-      ended.abort(REQUEST_ENDED);
+      endController.abort(REQUEST_ENDED);
       this.#router.end(signal);
       record.end(status);
     };
     let failure: TypeError | undefined;
     const chunks = recordChunks(request.body, sent, (cause) => {
       failure = new TypeError('fetch failed', { cause });
-      end();
+      endRequest();
     });
     const body = { chunks, length: undefined, encoding: request.headers.get('content-encoding') ?? undefined };
     const headers = endToEndHeaders([...request.headers].flat());
@@ -136,15 +145,15 @@ class PoolFetch {
     if (signal.aborted) this.#router.end(signal);
     aborted.throwIfAborted();
     if (failure !== undefined) throw failure;
-    const hasBody = method !== 'HEAD' && !WITHOUT_BODY.has(result.status);
-    const content = await this.#content(result, { hasBody, aborted, end });
+    const hasBody = method !== 'HEAD' && !BODYLESS_STATUSES.has(result.status);
+    const content = await this.#toResponseBody(result, { hasBody, aborted, end: endRequest });
     return toResponse(content, { ...result, headers: { ...result.headers, 'x-request-id': record.id } });
   }
 
-  async #content(
+  async #toResponseBody(
     { status, body }: SentResponse,
     { hasBody, ...ending }: RequestLifetime & { readonly hasBody: boolean },
-  ): Promise<Content> {
+  ): Promise<ResponseBody> {
     if (typeof body === 'object' && 'next' in body) {
       const stream = toStream(body, status, ending);
       this.#droppedBodies.register(stream, ending.end);
@@ -157,7 +166,7 @@ class PoolFetch {
   }
 }
 
-type Content = string | Uint8Array | ReadableStream<Uint8Array> | undefined;
+type ResponseBody = string | Uint8Array | ReadableStream<Uint8Array> | undefined;
 
 interface RequestLifetime {
   readonly aborted: AbortSignal;
@@ -202,7 +211,7 @@ function toStream(
   status: number,
   { aborted, end }: RequestLifetime,
 ): ReadableStream<Uint8Array> {
-  const finish = async (finalStatus?: number): Promise<void> => {
+  const finishStream = async (finalStatus?: number): Promise<void> => {
     await parts.return();
     end(finalStatus);
   };
@@ -213,50 +222,50 @@ function toStream(
       const { done, value } = part;
       aborted.throwIfAborted();
       if (!done) return controller.enqueue(typeof value === 'string' ? Buffer.from(value) : value);
-      await finish(status);
+      await finishStream(status);
       controller.close();
     } catch (cause) {
-      await finish();
+      await finishStream();
       throw aborted.aborted ? aborted.reason : new TypeError('terminated', { cause });
     }
   };
   return new ReadableStream(
-    { pull, cancel: () => finish() },
+    { pull, cancel: () => finishStream() },
     { highWaterMark: READ_AHEAD_BYTES, size: ({ length }) => length },
   );
 }
 
-function toResponse(content: Content, { status, headers }: SentResponse): Response {
-  const all = new Headers(
+function toResponse(content: ResponseBody, { status, headers }: SentResponse): Response {
+  const responseHeaders = new Headers(
     Object.entries(headers).flatMap(([name, value]) => [value ?? []].flat().map((text) => [name, String(text)])),
   );
-  const response = new Response(content, { status: status > 599 ? 502 : status, headers: all });
-  const encoding = all.get('content-encoding');
+  const response = new Response(content, { status: status > 599 ? 502 : status, headers: responseHeaders });
+  const encoding = responseHeaders.get('content-encoding');
   if (response.body === null || (encoding !== 'gzip' && encoding !== 'deflate')) return response;
   return new Response(response.body.pipeThrough(new DecompressionStream(encoding)), response);
 }
 
-function redirected(
+function redirectedRequest(
   request: Request,
   { url, status, sent }: { url: URL; status: number; sent: Uint8Array[] },
 ): Request {
   const { method, signal } = request;
-  const isGet = status === 303 ? method !== 'HEAD' : status < 303 && method === 'POST';
+  const becomesGet = status === 303 ? method !== 'HEAD' : status < 303 && method === 'POST';
   const isOtherOrigin = url.origin !== new URL(request.url).origin;
-  const isDropped = (name: string): boolean =>
-    (isGet && name.startsWith('content-')) || (isOtherOrigin && CREDENTIALS.includes(name));
-  const headers = [...request.headers].filter(([name]) => !isDropped(name));
+  const isDroppedHeader = (name: string): boolean =>
+    (becomesGet && name.startsWith('content-')) || (isOtherOrigin && CREDENTIAL_HEADERS.includes(name));
+  const headers = [...request.headers].filter(([name]) => !isDroppedHeader(name));
   return new Request(url, {
-    method: isGet ? 'GET' : method,
+    method: becomesGet ? 'GET' : method,
     headers,
     signal,
-    body: isGet || sent.length === 0 ? null : Buffer.concat(sent),
+    body: becomesGet || sent.length === 0 ? null : Buffer.concat(sent),
   });
 }
 
 const PLACEHOLDER_ORIGIN = 'http://pool';
-const REDIRECTS: ReadonlySet<number> = new Set([301, 302, 303, 307, 308]);
-const WITHOUT_BODY: ReadonlySet<number> = new Set([204, 205, 304]);
-const CREDENTIALS = ['authorization', 'x-api-key', 'cookie'];
+const REDIRECT_STATUSES: ReadonlySet<number> = new Set([301, 302, 303, 307, 308]);
+const BODYLESS_STATUSES: ReadonlySet<number> = new Set([204, 205, 304]);
+const CREDENTIAL_HEADERS = ['authorization', 'x-api-key', 'cookie'];
 const MAX_REDIRECTS = 20;
 const READ_AHEAD_BYTES = 65_536;

@@ -109,16 +109,16 @@ export interface PoolSettings {
 export class PoolRequest {
   /** Set if the request failed because no server has its route. */
   lacksRoute = false;
-  readonly #routed: RoutedRequest;
+  readonly #routedRequest: RoutedRequest;
   readonly #settings: PoolSettings;
-  readonly #policy: RetryPolicy;
+  readonly #retryPolicy: RetryPolicy;
   /** The node ids of the servers that failed when the client sent the same prompt before. */
   readonly #previouslyFailedServers: readonly string[];
   readonly #deadlineAt: number;
   readonly #refusals: Refusals;
   readonly #method: typeof relayMethod;
-  readonly #servers = new WeakMap<ResponseReader, Worker>();
-  #items: AsyncIterator<ExchangeStart | Output>;
+  readonly #serverByReader = new WeakMap<ResponseReader, Worker>();
+  #exchangeItems: AsyncIterator<ExchangeStart | Output>;
   /** The reader of the response that was most recently passed on to the client. */
   #reader: ResponseReader | undefined;
   /**
@@ -132,28 +132,28 @@ export class PoolRequest {
    * 503) do not count.
    */
   #failedServerCount = 0;
-  #isOver = false;
+  #hasStreamEnded = false;
 
   constructor(routed: RoutedRequest, settings: PoolSettings) {
-    this.#routed = routed;
+    this.#routedRequest = routed;
     this.#settings = settings;
     this.#previouslyFailedServers = routed.prompt ? settings.failedPrompts.take(routed.prompt) : [];
-    this.#policy = new RetryPolicy(RELAYED_REQUEST, this.#previouslyFailedServers);
+    this.#retryPolicy = new RetryPolicy(RELAYED_REQUEST, this.#previouslyFailedServers);
     this.#deadlineAt = settings.timeoutMs === 0 ? Number.POSITIVE_INFINITY : settings.clock.now() + settings.timeoutMs;
     const { filter, hasStoredHistory = false } = routed;
-    const servers = (): CandidatePool => settings.workers.registry.poolOf(filter);
+    const candidateServers = (): CandidatePool => settings.workers.registry.poolOf(filter);
     const { isOllama, acceptingServers } = settings;
-    const expectsMain = (): boolean => settings.expectsMain(filter);
+    const expectsMainServer = (): boolean => settings.expectsMain(filter);
     this.#refusals = new Refusals({
-      policy: this.#policy,
+      policy: this.#retryPolicy,
       hasStoredHistory,
-      servers,
-      expectsMain,
+      servers: candidateServers,
+      expectsMain: expectsMainServer,
       isOllama,
       acceptingServers,
     });
-    this.#method = routed.isSlotless && haveSlotlessMethod(servers().healthy) ? slotlessMethod : relayMethod;
-    this.#items = this.#call(routed.request);
+    this.#method = routed.isSlotless && haveSlotlessMethod(candidateServers().healthy) ? slotlessMethod : relayMethod;
+    this.#exchangeItems = this.#callPool(routed.request);
   }
 
   /**
@@ -167,24 +167,24 @@ export class PoolRequest {
       if (response !== undefined && isRefusalStatus(head.status)) return this.#wholeResponse(response, [response.body]);
       if (reader instanceof WholeResponse) return this.#wholeResponse(head, reader.chunks.splice(0));
       const headers = isStreamReader(reader)
-        ? { ...withoutLength(toHeaders(head)), ...UNBUFFERED_HEADERS }
+        ? { ...withoutContentLength(toHeaders(head)), ...UNBUFFERED_HEADERS }
         : toHeaders(head);
-      return { status: head.status, headers, body: this.#stream(output) };
+      return { status: head.status, headers, body: this.#streamOutputs(output) };
     } catch (thrown) {
       return this.#errorResponse(RpcError.from(thrown));
     }
   }
 
   async #awaitStart(): Promise<ExchangeStart> {
-    const start = (await this.#items.next()).value as ExchangeStart;
-    const { reader } = start;
-    this.#recordResponse(start);
+    const exchangeStart = (await this.#exchangeItems.next()).value as ExchangeStart;
+    const { reader } = exchangeStart;
+    this.#recordResponse(exchangeStart);
     // The iterator must be read to its end, because only then does the pool count the attempt as a
     // success.
-    if (reader.kind === 'whole') await this.#items.next();
+    if (reader.kind === 'whole') await this.#exchangeItems.next();
     this.#reader = reader;
-    this.#routed.record.tokens = reader.tokens;
-    return start;
+    this.#routedRequest.record.tokens = reader.tokens;
+    return exchangeStart;
   }
 
   /**
@@ -192,8 +192,8 @@ export class PoolRequest {
    * the last one to refuse it.
    */
   #recordResponse({ head, reader }: ExchangeStart): void {
-    const { record, options } = this.#routed;
-    const worker = this.#servers.get(reader) as Worker;
+    const { record, options } = this.#routedRequest;
+    const worker = this.#serverByReader.get(reader) as Worker;
     record.served(serverNames(worker));
     if (!options.idempotent) return;
     if (reader instanceof WholeResponse && isRefusalStatus(head.status))
@@ -203,24 +203,24 @@ export class PoolRequest {
 
   #recordServed(reader: ResponseReader): void {
     this.#contentReader = reader;
-    for (const { worker, status } of this.#refusals.recordServed(this.#servers.get(reader) as Worker))
-      this.#routed.record.servedDespite(serverNames(worker), status);
+    for (const { worker, status } of this.#refusals.recordServed(this.#serverByReader.get(reader) as Worker))
+      this.#routedRequest.record.servedDespite(serverNames(worker), status);
   }
 
   #wholeResponse(head: ResponseHead, chunks: Uint8Array[], more?: OutgoingHttpHeaders): SentResponse {
     const { status } = head;
-    const { dialect } = this.#routed;
+    const { dialect } = this.#routedRequest;
     const headers = Object.assign(toHeaders(head), more);
     if (dialect.errorToJson === undefined) return { status, headers, body: chunks };
     const body = status < 400 ? chunks : [Buffer.from(dialect.errorToJson({ ...head, body: Buffer.concat(chunks) }))];
-    return { status, headers: Object.assign(headers, JSON_TYPE, { 'content-length': lengthOf(body) }), body };
+    return { status, headers: Object.assign(headers, JSON_HEADERS, { 'content-length': lengthOf(body) }), body };
   }
 
   /** Returns the error response for a request that no server has served. */
   #errorResponse(thrown: RpcError): SentResponse {
     const { error, response, publicError } = this.#resolveFinalError(thrown);
-    const { idempotent } = this.#routed.options;
-    const hasRun = !thrown.notTaken && this.#policy.runs > 0;
+    const { idempotent } = this.#routedRequest.options;
+    const hasRun = !thrown.notTaken && this.#retryPolicy.runs > 0;
     const isRetryHarmful =
       this.#failedServerCount >= 2 ||
       (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
@@ -230,8 +230,8 @@ export class PoolRequest {
     if (response) return this.#wholeResponse(response, [response.body], retryHeaders);
     return {
       status: publicError.status,
-      headers: { ...JSON_TYPE, ...publicError.headers, ...retryHeaders },
-      body: JSON.stringify(this.#routed.dialect.errorBody(publicError)),
+      headers: { ...JSON_HEADERS, ...publicError.headers, ...retryHeaders },
+      body: JSON.stringify(this.#routedRequest.dialect.errorBody(publicError)),
     };
   }
 
@@ -244,7 +244,7 @@ export class PoolRequest {
     readonly response: UpstreamResponse | undefined;
     readonly publicError: OpenAiError;
   } {
-    const { record, options, prompt } = this.#routed;
+    const { record, options, prompt } = this.#routedRequest;
     if (prompt && this.#failedServerCount > 0) this.#settings.failedPrompts.add(prompt, this.#failedServers());
     const error = options.signal.aborted ? thrown : this.#mostInformativeError(thrown);
     const response = responseOf(error);
@@ -268,7 +268,7 @@ export class PoolRequest {
       return error.code === 'NOT_FOUND' ? badGateway(`that took over responded with ${refusal?.status ?? 404}`) : error;
     if (refusal === undefined) return error;
     if (error.code === 'NOT_FOUND') return serverRefused(refusal);
-    const { status } = responseOf(error) ?? this.#settings.toPublic(error, this.#routed.options.signal);
+    const { status } = responseOf(error) ?? this.#settings.toPublic(error, this.#routedRequest.options.signal);
     return this.#refusals.isOutweighedBy(status) ? error : serverRefused(refusal);
   }
 
@@ -278,10 +278,10 @@ export class PoolRequest {
    * that failed this time are returned.
    */
   #failedServers(): readonly string[] {
-    const latest = [...(this.#policy.failedWorkers?.keys() ?? [])];
-    return latest.some((nodeId) => this.#previouslyFailedServers.includes(nodeId))
-      ? latest
-      : [...this.#previouslyFailedServers, ...latest];
+    const latestFailedIds = [...(this.#retryPolicy.failedWorkers?.keys() ?? [])];
+    return latestFailedIds.some((nodeId) => this.#previouslyFailedServers.includes(nodeId))
+      ? latestFailedIds
+      : [...this.#previouslyFailedServers, ...latestFailedIds];
   }
 
   /**
@@ -289,18 +289,20 @@ export class PoolRequest {
    * with an error event. Any other kind of body rejects if its server fails, which cuts the
    * client's connection.
    */
-  #stream(first: Output): Pick<Events, 'next' | 'return'> {
+  #streamOutputs(first: Output): Pick<Events, 'next' | 'return'> {
     let firstOutput: Output | undefined = first;
     return {
       next: () => {
         const value = firstOutput;
         firstOutput = undefined;
         if (value !== undefined) return Promise.resolve(this.#onItem({ done: false, value }));
-        return this.#isOver ? Promise.resolve(DONE) : this.#items.next().then(this.#onItem, this.#onBroken);
+        return this.#hasStreamEnded
+          ? Promise.resolve(DONE)
+          : this.#exchangeItems.next().then(this.#onItem, this.#onStreamBroken);
       },
       return: async () => {
-        this.#routed.record.tokens = this.#reader?.tokens ?? {};
-        await this.#items.return?.();
+        this.#routedRequest.record.tokens = this.#reader?.tokens ?? {};
+        await this.#exchangeItems.return?.();
         return DONE;
       },
     };
@@ -309,22 +311,22 @@ export class PoolRequest {
   readonly #onItem = (item: IteratorResult<ExchangeStart | Output>): IteratorResult<Output, void> => {
     const reader = this.#reader;
     if (isStreamReader(reader)) {
-      this.#routed.record.streamed(reader.chunks);
+      this.#routedRequest.record.streamed(reader.chunks);
       if (reader !== this.#contentReader && reader.chunks > 0) this.#recordServed(reader);
     }
     return item as IteratorResult<Output, void>;
   };
 
-  readonly #onBroken = async (thrown: unknown): Promise<IteratorResult<Output, void>> => {
-    const stream = this.#reader;
-    if (!isStreamReader(stream)) return this.#retryPassthrough(RpcError.from(thrown));
+  readonly #onStreamBroken = async (thrown: unknown): Promise<IteratorResult<Output, void>> => {
+    const streamReader = this.#reader;
+    if (!isStreamReader(streamReader)) return this.#retryPassthrough(RpcError.from(thrown));
     try {
-      return this.#onItem({ done: false, value: await this.#resume(stream, RpcError.from(thrown)) });
+      return this.#onItem({ done: false, value: await this.#resumeStream(streamReader, RpcError.from(thrown)) });
     } catch (finalError) {
-      this.#isOver = true;
-      this.#reader = stream;
+      this.#hasStreamEnded = true;
+      this.#reader = streamReader;
       const { response, publicError } = this.#resolveFinalError(RpcError.from(finalError));
-      return { done: false, value: stream.errorEvent(publicError, response) };
+      return { done: false, value: streamReader.errorEvent(publicError, response) };
     }
   };
 
@@ -334,16 +336,16 @@ export class PoolRequest {
    * @throws RpcError
    */
   async #retryPassthrough(error: RpcError): Promise<IteratorResult<Output, void>> {
-    const { request, options } = this.#routed;
+    const { request, options } = this.#routedRequest;
     try {
       if (
         !options.idempotent ||
         this.#reader?.progress !== 0 ||
-        !this.#policy.hasRunsLeft ||
+        !this.#retryPolicy.hasRunsLeft ||
         !this.#isServersFault(error)
       )
         throw error;
-      this.#items = this.#call(request);
+      this.#exchangeItems = this.#callPool(request);
       const { head, output } = await this.#awaitStart();
       if (head.status === 200 && hasType(head, 'text/event-stream')) return { done: false, value: output };
       throw badGateway(`that took over responded with ${head.status}`);
@@ -354,7 +356,8 @@ export class PoolRequest {
 
   #isServersFault(error: RpcError): boolean {
     return (
-      !this.#routed.options.signal.aborted && (refusalOf(error) !== undefined || (outcomeOf(error) ?? 'ok') !== 'ok')
+      !this.#routedRequest.options.signal.aborted &&
+      (refusalOf(error) !== undefined || (outcomeOf(error) ?? 'ok') !== 'ok')
     );
   }
 
@@ -362,24 +365,24 @@ export class PoolRequest {
    * Resumes a broken stream on another server, and returns that server's first output.
    * @throws RpcError if the stream cannot be resumed
    */
-  async #resume(stream: StreamReader, error: RpcError): Promise<Output> {
-    const { request } = this.#routed;
+  async #resumeStream(stream: StreamReader, error: RpcError): Promise<Output> {
+    const { request } = this.#routedRequest;
     if (!this.#isServersFault(error)) throw error;
-    const whyNotResumable = this.#policy.hasRunsLeft ? stream.whyNotResumable : TOO_MANY_FAILURES;
-    if (whyNotResumable !== undefined) throw cannotContinue(error, whyNotResumable);
-    this.#items = this.#call({ ...request, body: stream.resumeBody() ?? request.body }, stream);
+    const whyNotResumable = this.#retryPolicy.hasRunsLeft ? stream.whyNotResumable : TOO_MANY_FAILURES;
+    if (whyNotResumable !== undefined) throw cannotContinueError(error, whyNotResumable);
+    this.#exchangeItems = this.#callPool({ ...request, body: stream.resumeBody() ?? request.body }, stream);
     const { head, reader, output } = await this.#awaitStart().catch((thrown: RpcError) => {
-      throw this.#policy.hasRunsLeft || thrown.code !== 'UNAVAILABLE'
+      throw this.#retryPolicy.hasRunsLeft || thrown.code !== 'UNAVAILABLE'
         ? thrown
-        : cannotContinue(thrown, TOO_MANY_FAILURES);
+        : cannotContinueError(thrown, TOO_MANY_FAILURES);
     });
     if (isStreamReader(reader)) return output;
     this.#lastFailure = undefined;
     throw badGateway(`that took over responded with ${head.status}`);
   }
 
-  #call(request: BufferedRequest, previous?: StreamReader): AsyncIterator<ExchangeStart | Output> {
-    const { filter, options } = this.#routed;
+  #callPool(request: BufferedRequest, previous?: StreamReader): AsyncIterator<ExchangeStart | Output> {
+    const { filter, options } = this.#routedRequest;
     const { workers, clock } = this.#settings;
     // The timeout is at least 1 ms even if the deadline has passed, because 0 would mean no
     // timeout.
@@ -389,11 +392,11 @@ export class PoolRequest {
       request,
       filter,
       options: Object.assign({}, options, { timeoutMs, metadata: VERBATIM }),
-      policy: this.#policy,
-      prefer: () => this.#preferred(),
+      policy: this.#retryPolicy,
+      prefer: () => this.#preferredServers(),
       waitPolicy: () => this.#refusals.waitPolicy,
       onWait: () => this.#refusals.recordWait(),
-      open: (target) => this.#exchange(target, request, previous),
+      open: (target) => this.#startExchange(target, request, previous),
     });
   }
 
@@ -401,25 +404,25 @@ export class PoolRequest {
    * Returns the workers that the pool should try first: the main servers, if the pool also has
    * fallback servers.
    */
-  #preferred(): readonly NodeIds[] {
+  #preferredServers(): readonly NodeIds[] {
     const { registry } = this.#settings.workers;
     const mainServers = registry.poolOf(isMainServer).nodeIds;
     const hasFallbacks = mainServers.size < registry.poolOf().matching.length;
     return hasFallbacks ? [mainServers] : [];
   }
 
-  #exchange(target: WorkerTarget, request: BufferedRequest, previous: StreamReader | undefined): Exchange {
-    const { record, streams, bodyAt, read, options, filter } = this.#routed;
+  #startExchange(target: WorkerTarget, request: BufferedRequest, previous: StreamReader | undefined): Exchange {
+    const { record, streams, bodyAt, read, options, filter } = this.#routedRequest;
     const { clock, stallMs, failover, maxResponseBytes: maxBytes } = this.#settings;
     const server = serverNames(target.worker);
-    const resumes = this.#settings.resumes && this.#policy.hasRunsLeft;
-    const skips = (status: number, body: Buffer): boolean =>
+    const canResume = this.#settings.resumes && this.#retryPolicy.hasRunsLeft;
+    const shouldWithhold = (status: number, body: Buffer): boolean =>
       options.idempotent && this.#refusals.shouldWithhold({ worker: target.worker, status, body });
     record.sent(server);
-    const running = {
+    const runningRequest = {
       nodeId: target.worker.nodeId,
       filter,
-      policy: this.#policy,
+      policy: this.#retryPolicy,
       abandon: (error: RpcError) => exchange.abandon(error),
     };
     const exchange: Exchange = new Exchange(
@@ -428,24 +431,24 @@ export class PoolRequest {
         clock,
         stallMs: streams ? stallMs : 0,
         read: (head) => {
-          const reader = read(head, { maxBytes, skips, resumes, previous });
-          this.#servers.set(reader, target.worker);
+          const reader = read(head, { maxBytes, skips: shouldWithhold, resumes: canResume, previous });
+          this.#serverByReader.set(reader, target.worker);
           return reader;
         },
-        toRefusal: (error) => (isWorkersRefusal(error) ? this.#toRefusal(error, skips) : undefined),
+        toRefusal: (error) => (isWorkersRefusal(error) ? this.#toRefusal(error, shouldWithhold) : undefined),
         onEnd: (error) => {
-          failover.delete(running);
+          failover.delete(runningRequest);
           record.ran(server, error);
           if (error !== undefined) this.#recordError(target.worker, error);
         },
       },
     );
-    if (options.idempotent) failover.add(running);
+    if (options.idempotent) failover.add(runningRequest);
     return exchange;
   }
 
   #send({ worker, stream }: WorkerTarget, request: BufferedRequest): AsyncIterator<ResponsePart> {
-    const { modelAt, hasStoredHistory } = this.#routed;
+    const { modelAt, hasStoredHistory } = this.#routedRequest;
     const earlierRefusals = this.#refusals.truncationRisksFor(worker);
     const [refusal] = earlierRefusals;
     if (refusal === undefined || modelAt === undefined) return stream(this.#method, request);
@@ -461,11 +464,11 @@ export class PoolRequest {
   }
 
   #toRefusal(error: RpcError, skips: ShouldWithholdRefusal): RpcError | undefined {
-    const { dialect, options } = this.#routed;
+    const { dialect, options } = this.#routedRequest;
     const publicError = this.#settings.toPublic(error, options.signal);
     const body = Buffer.from(JSON.stringify(dialect.errorBody(publicError)));
     if (!skips(publicError.status, body)) return undefined;
-    return serverRefused({ status: publicError.status, headers: Object.entries(JSON_TYPE), body });
+    return serverRefused({ status: publicError.status, headers: Object.entries(JSON_HEADERS), body });
   }
 
   #recordError(worker: Worker, error: RpcError): void {
@@ -503,26 +506,27 @@ function isStreamReader(reader: ResponseReader | undefined): reader is StreamRea
  * included only if it describes the model server's own failure, because the message of a lost
  * connection contains an address that the client must not see.
  */
-function cannotContinue(error: RpcError, whyNotResumable: string): RpcError {
-  const what = error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
-  return changedError(badGateway(`${what}, and no other can continue the response: ${whyNotResumable}`), {
+function cannotContinueError(error: RpcError, whyNotResumable: string): RpcError {
+  const failureText =
+    error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
+  return changedError(badGateway(`${failureText}, and no other can continue the response: ${whyNotResumable}`), {
     cause: error,
   });
 }
 
 /** Removes `Content-Length`, for a response whose body the gateway may change. */
-function withoutLength({ 'content-length': _, ...headers }: OutgoingHttpHeaders): OutgoingHttpHeaders {
+function withoutContentLength({ 'content-length': _, ...headers }: OutgoingHttpHeaders): OutgoingHttpHeaders {
   return headers;
 }
 
 function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHeaders {
-  const byName = new Map<string, string[]>();
-  for (const [name, value] of headers) byName.set(name, [...(byName.get(name) ?? []), value]);
-  return Object.fromEntries(byName);
+  const valuesByName = new Map<string, string[]>();
+  for (const [name, value] of headers) valuesByName.set(name, [...(valuesByName.get(name) ?? []), value]);
+  return Object.fromEntries(valuesByName);
 }
 
 const TOO_MANY_FAILURES = 'too many servers have failed with it';
-const JSON_TYPE = { 'content-type': 'application/json' };
+const JSON_HEADERS = { 'content-type': 'application/json' };
 /**
  * Headers that tell caches and proxies such as nginx not to buffer or transform an event stream.
  */

@@ -55,7 +55,7 @@ export class Refusals {
   /**
    * Server errors whose text says that the request is too large, recorded as refusals with status 413.
    */
-  readonly #tooLarge: RefusalWithResponse[] = [];
+  readonly #tooLargeRefusals: RefusalWithResponse[] = [];
   #hasMainRefused = false;
   #hasFallbackFailedLast = false;
   /** The value of `#refusalCount` when the request last started to wait for a server. */
@@ -71,14 +71,14 @@ export class Refusals {
    */
   get bestResponse(): UpstreamResponse | undefined {
     if (this.#refusals.length === 0) return undefined;
-    const candidates = [...this.#mainRefusals, ...(this.#awaitsMain || this.#hasReadyMain ? [] : this.#refusals)];
-    return candidates.sort((a, b) => weightOf(b.status) - weightOf(a.status))[0]?.response;
+    const candidates = [...this.#mainRefusals, ...(this.#awaitsMainServer || this.#hasReadyMain ? [] : this.#refusals)];
+    return candidates.sort((a, b) => refusalWeightOf(b.status) - refusalWeightOf(a.status))[0]?.response;
   }
 
   /** What the request waits for if no server has a free slot. */
   get waitPolicy(): WaitPolicy {
-    if (this.#request.policy.incompatibleWorkers === undefined || this.#awaitsMain) return 'worker';
-    if (this.#refusalCount < MAX_WAITS || this.#refusalCountAtLastWait < MAX_WAITS - 1) return 'slot';
+    if (this.#request.policy.incompatibleWorkers === undefined || this.#awaitsMainServer) return 'worker';
+    if (this.#refusalCount < MAX_SLOT_WAITS || this.#refusalCountAtLastWait < MAX_SLOT_WAITS - 1) return 'slot';
     return this.#readyServers.some(
       ({ nodeId, tags }) => this.#request.acceptingServers.has(nodeId) || !isMainServer(tags),
     )
@@ -104,7 +104,7 @@ export class Refusals {
    * request.
    */
   truncationRisksFor(server: Worker): readonly UpstreamResponse[] {
-    return [...this.#refusals, ...this.#tooLarge]
+    return [...this.#refusals, ...this.#tooLargeRefusals]
       .filter((refusal) => this.#mayTruncate(server, refusal))
       .map(({ response }) => response);
   }
@@ -133,7 +133,7 @@ export class Refusals {
   recordFailure(worker: Worker, response: UpstreamResponse | undefined): void {
     this.#hasFallbackFailedLast = !isMainServer(worker.tags);
     if (response?.body.includes('is too large to process') !== true) return;
-    this.#tooLarge.push({ worker, status: 413, body: response.body, response: { ...response, status: 413 } });
+    this.#tooLargeRefusals.push({ worker, status: 413, body: response.body, response: { ...response, status: 413 } });
   }
 
   /**
@@ -142,7 +142,7 @@ export class Refusals {
    */
   isOutweighedBy(status: number): boolean {
     if (this.#hasFallbackFailedLast && this.#mainRefusals.some(isAboutContent)) return false;
-    return weightOf(status) > weightOf(this.bestResponse?.status ?? 404);
+    return refusalWeightOf(status) > refusalWeightOf(this.bestResponse?.status ?? 404);
   }
 
   /**
@@ -153,15 +153,15 @@ export class Refusals {
     const { acceptingServers } = this.#request;
     if (this.#refusals.some(isAboutContent)) {
       acceptingServers.delete(nodeId);
-      const [oldest] = acceptingServers.add(nodeId);
-      if (acceptingServers.size > MAX_ACCEPTING_SERVERS) acceptingServers.delete(oldest as string);
+      const [oldestServerId] = acceptingServers.add(nodeId);
+      if (acceptingServers.size > MAX_ACCEPTING_SERVERS) acceptingServers.delete(oldestServerId as string);
     }
     this.#refusalCountAtLastWait = 0;
     return this.#refusals.splice(0);
   }
 
   #triesAnotherAfter({ worker, status }: ServerRefusal): boolean {
-    if (status === 404 || (!isMainServer(worker.tags) && this.#awaitsMain)) return true;
+    if (status === 404 || (!isMainServer(worker.tags) && this.#awaitsMainServer)) return true;
     return this.#readyServers.some((server) => server.nodeId !== worker.nodeId);
   }
 
@@ -189,7 +189,7 @@ export class Refusals {
     return this.#refusals.filter(({ worker }) => isMainServer(worker.tags));
   }
 
-  get #awaitsMain(): boolean {
+  get #awaitsMainServer(): boolean {
     return !this.#hasMainRefused && this.#request.expectsMain();
   }
 
@@ -214,7 +214,7 @@ type RefusalWithResponse = ServerRefusal & { readonly response: UpstreamResponse
  * that message is excluded.
  */
 function isAboutContent({ status, body }: ServerRefusal): boolean {
-  return weightOf(status) === CONTENT_REFUSAL_WEIGHT && status !== 405 && !body.includes('model is not loaded');
+  return refusalWeightOf(status) === CONTENT_REFUSAL_WEIGHT && status !== 405 && !body.includes('model is not loaded');
 }
 
 /**
@@ -222,7 +222,7 @@ function isAboutContent({ status, body }: ServerRefusal): boolean {
  * lowest, because such a server has not looked at the request's content. 429 ranks highest, because
  * a busy server may accept the request when the client retries.
  */
-function weightOf(status: number): number {
+function refusalWeightOf(status: number): number {
   if (status === 404) return 0;
   if (status === 401 || status === 403) return 1;
   if (status === 429) return 4;
@@ -235,5 +235,5 @@ const CONTENT_REFUSAL_WEIGHT = 3;
  * Limits how often a refused request waits for a slot, so that a request which every server refuses
  * does not queue at each of them in turn.
  */
-const MAX_WAITS = 3;
+const MAX_SLOT_WAITS = 3;
 const MAX_ACCEPTING_SERVERS = 256;

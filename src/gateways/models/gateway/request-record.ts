@@ -44,8 +44,8 @@ export class RequestRecord {
   #waitMs = 0;
   #firstTokenMs: number | undefined;
   #countedTokens = 0;
-  #moves = 0;
-  #refusals = 0;
+  #failoverCount = 0;
+  #refusalCount = 0;
   /** The most recent failure of a server. Cleared when the request is sent to the next server. */
   #failure: { readonly server: ServerNames; readonly reason: string } | undefined;
   #status: number | undefined;
@@ -79,8 +79,8 @@ export class RequestRecord {
     if (this.#failure === undefined) return;
     const { server: from, reason } = this.#failure;
     this.#failure = undefined;
-    this.#moves++;
-    const fields = {
+    this.#failoverCount++;
+    const logFields = {
       id: this.id,
       model: this.model,
       from: from.server,
@@ -89,15 +89,18 @@ export class RequestRecord {
       toNode: server.node,
       reason,
     };
-    if (this.#isVerbose) this.#log.logger.warn(FAILOVER_MESSAGE, fields);
+    if (this.#isVerbose) this.#log.logger.warn(FAILOVER_MESSAGE, logFields);
     else
-      this.#log.throttled.record('warn', FAILOVER_MESSAGE, { key: `${from.server} ${reason}`, fields: () => fields });
+      this.#log.throttled.note('warn', FAILOVER_MESSAGE, {
+        key: `${from.server} ${reason}`,
+        fields: () => logFields,
+      });
   }
 
   /** Records that an attempt on a server has ended, with success, a failure or a refusal. */
   ran(server: ServerNames, error: RpcError | undefined): void {
     const outcome = outcomeOf(error);
-    if (refusalOf(error) !== undefined) this.#refusals++;
+    if (refusalOf(error) !== undefined) this.#refusalCount++;
     if (outcome !== undefined) this.#meter?.usage?.recordRun(server.server, outcome);
     if (error === undefined || outcome === 'ok') return;
     this.#waitingSince = this.#log.clock.now();
@@ -140,8 +143,8 @@ export class RequestRecord {
     const { id, model } = this;
     const server = this.#failure?.server ?? this.#server;
     this.#error = error.message;
-    const fields = (): LogFields => ({ id, model, ...server, status, code: error.code, error: this.#error });
-    this.#log.throttled.record('warn', 'a request failed', { key: `${model} ${status}`, fields });
+    const logFields = (): LogFields => ({ id, model, ...server, status, code: error.code, error: this.#error });
+    this.#log.throttled.note('warn', 'a request failed', { key: `${model} ${status}`, fields: logFields });
   }
 
   /**
@@ -172,8 +175,8 @@ export class RequestRecord {
       totalMs: Math.round(this.#log.clock.now() - this.#startedAt),
       tokensIn: input,
       tokensOut: output,
-      moves: this.#moves,
-      refusals: this.#refusals || undefined,
+      moves: this.#failoverCount,
+      refusals: this.#refusalCount || undefined,
       error: this.#error,
     });
   }

@@ -42,13 +42,16 @@ export function chooseServers(request: InferenceRequest, catalog: KnownServers):
   if (body instanceof RpcError) return chooseForUnreadable(request, body, catalog);
   if (listed && !body.model) return { kind: 'path', pool: listed };
 
-  const model = (body.model === undefined || body.model === '') && !needsModels(path) ? onlyModel(catalog) : body.model;
+  const model =
+    (body.model === undefined || body.model === '') && !needsModels(path) ? soleModelName(catalog) : body.model;
   const pool = typeof model === 'string' ? catalog.poolOf(model) : undefined;
-  const fallback = listed && catalog.serversOf(path, 'withoutModels');
-  if (pool) return { kind: 'model', pool, body, fallback };
+  const fallbackPool = listed && catalog.serversOf(path, 'withoutModels');
+  if (pool) return { kind: 'model', pool, body, fallback: fallbackPool };
 
   const isProvisional = typeof model === 'string';
-  return fallback ? { kind: 'path', pool: fallback, isProvisional } : { kind: 'unknownModel', model, isProvisional };
+  return fallbackPool
+    ? { kind: 'path', pool: fallbackPool, isProvisional }
+    : { kind: 'unknownModel', model, isProvisional };
 }
 
 /**
@@ -67,6 +70,6 @@ function chooseForUnreadable(
   return pool ? { kind: 'path', pool, isProvisional: true } : { kind: 'unreadable', error, isProvisional: true };
 }
 
-function onlyModel({ models }: KnownServers): string | undefined {
+function soleModelName({ models }: KnownServers): string | undefined {
   return models.length === 1 ? models[0]?.name : undefined;
 }

@@ -17,7 +17,7 @@ import type { DirectServer } from './direct-server.ts';
  * counts as full, so the fallback gets requests only when the server fails.
  */
 export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, logger: Logger): void {
-  const warned = new Map<string, true>();
+  const warnedKeys = new Map<string, true>();
   // A fallback that has not listed its models yet is assumed to have every model.
   const isFallbackFor = (fallback: Worker, server: Worker): boolean => {
     const [fallbackOffers, serverOffers] = [catalog.offersAt(fallback), catalog.offersAt(server)];
@@ -27,20 +27,21 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
       serverOffers.paths.some((path) => fallbackOffers.paths.includes(path))
     );
   };
-  const check = (): void => {
-    const fallbacks = registry.poolOf(isFallback).matching;
-    for (const server of fallbacks.length === 0 ? [] : registry.poolOf(isNeverFull).matching) {
-      const names = serverNames(server);
-      if (warned.has(names.server) || !fallbacks.some((fallback) => isFallbackFor(fallback, server))) continue;
-      keepRecent(warned, { key: names.server, value: true, limit: MAX_WARNED });
+  const warnIfNeeded = (): void => {
+    const fallbackServers = registry.poolOf(isFallback).matching;
+    for (const server of fallbackServers.length === 0 ? [] : registry.poolOf(isNeverFull).matching) {
+      const serverFields = serverNames(server);
+      if (warnedKeys.has(serverFields.server) || !fallbackServers.some((fallback) => isFallbackFor(fallback, server)))
+        continue;
+      keepRecent(warnedKeys, { key: serverFields.server, value: true, limit: MAX_WARNED_KEYS });
       logger.warn(
         'the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity',
-        names,
+        serverFields,
       );
     }
   };
-  check();
-  registry.subscribe(check);
+  warnIfNeeded();
+  registry.subscribe(warnIfNeeded);
 }
 
 /**
@@ -49,15 +50,15 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
  */
 export function warnOfSharedNames(registry: WorkerRegistry, servers: readonly DirectServer[], logger: Logger): void {
   const unsubscribe = registry.subscribe(() => {
-    const [first, ...others] = servers.filter(({ assumedModels }) => assumedModels.length > 1);
-    if (first === undefined || others.length === 0) return;
+    const [firstServer, ...others] = servers.filter(({ assumedModels }) => assumedModels.length > 1);
+    if (firstServer === undefined || others.length === 0) return;
     unsubscribe();
-    const fields = {
-      servers: namesText([first, ...others].map(({ name }) => name)),
-      models: namesText(first.assumedModels),
+    const logFields = {
+      servers: namesText([firstServer, ...others].map(({ name }) => name)),
+      models: namesText(firstServer.assumedModels),
     };
     const advice = 'If their models differ, give each a sidecar: rpcnet expose URL --model NAME';
-    logger.warn(`several servers list no models, so each gets the requests for every --model. ${advice}`, fields);
+    logger.warn(`several servers list no models, so each gets the requests for every --model. ${advice}`, logFields);
   });
 }
 
@@ -69,4 +70,4 @@ function isNeverFull(tags: Tags): boolean {
   return !isFallback(tags) && isServing(tags, MODEL_SERVICE) && !(CAPACITY_TAG_PREFIX + MODEL_SERVICE in tags);
 }
 
-const MAX_WARNED = 10_000;
+const MAX_WARNED_KEYS = 10_000;

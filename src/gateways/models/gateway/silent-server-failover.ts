@@ -1,13 +1,13 @@
 import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { Clock } from '../../../base/interfaces/environment.ts';
-import { GONE_TAG, MODEL_SERVICE } from '../../../cluster/admin/model-tags.ts';
+import { MODEL_SERVICE, SERVER_GONE_TAG } from '../../../cluster/admin/model-tags.ts';
 import type { TagFilterInput } from '../../../cluster/pool/routing/tag-filter.ts';
 import { isServing, NOT_RESPONDING_TAG } from '../../../cluster/pool/routing/worker.ts';
 import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
 import type { Tags } from '../../../cluster/swim/node-info.ts';
 import type { RetryPolicy } from '../../../rpc/retry/retry-policy.ts';
 import { serverFailed } from '../responses/server-failure.ts';
-import { SILENT_MS } from '../upstream/server-watch.ts';
+import { SILENT_AFTER_MS } from '../upstream/server-watch.ts';
 
 /** An idempotent request that is running on a server. */
 export interface RunningRequest {
@@ -31,7 +31,7 @@ export class SilentServerFailover {
   readonly #clock: Clock;
   readonly #stallMs: number;
   /** The running requests, each with its start time. */
-  readonly #running = new Map<RunningRequest, number>();
+  readonly #startTimeByRequest = new Map<RunningRequest, number>();
   /**
    * For each silent server, by node id, the latest time at which the server can have sent
    * something.
@@ -46,36 +46,37 @@ export class SilentServerFailover {
   }
 
   add(request: RunningRequest): void {
-    this.#running.set(request, this.#clock.now());
-    this.#schedule();
+    this.#startTimeByRequest.set(request, this.#clock.now());
+    this.#scheduleCheck();
   }
 
   delete(request: RunningRequest): void {
-    this.#running.delete(request);
+    this.#startTimeByRequest.delete(request);
   }
 
-  #schedule(): void {
-    if (this.#isScheduled || this.#running.size === 0) return;
+  #scheduleCheck(): void {
+    if (this.#isScheduled || this.#startTimeByRequest.size === 0) return;
     this.#isScheduled = true;
-    this.#clock.schedule(CHECK_MS, () => this.#check(), { unref: true });
+    this.#clock.schedule(CHECK_INTERVAL_MS, () => this.#checkSilentServers(), { unref: true });
   }
 
-  #check(): void {
-    const silent = new Map(this.#registry.workers(isSilent).map(({ nodeId, tags }) => [nodeId, tags]));
+  #checkSilentServers(): void {
+    const tagsBySilentServer = new Map(this.#registry.workers(isSilent).map(({ nodeId, tags }) => [nodeId, tags]));
     const now = this.#clock.now();
     this.#silentSince = new Map(
-      [...silent.keys()].map((nodeId) => [nodeId, this.#silentSince.get(nodeId) ?? now - SILENT_MS]),
+      [...tagsBySilentServer.keys()].map((nodeId) => [nodeId, this.#silentSince.get(nodeId) ?? now - SILENT_AFTER_MS]),
     );
-    for (const [request, startedAt] of silent.size > 0 ? this.#running : []) {
-      const tags = silent.get(request.nodeId);
+    for (const [request, startedAt] of tagsBySilentServer.size > 0 ? this.#startTimeByRequest : []) {
+      const tags = tagsBySilentServer.get(request.nodeId);
       if (tags === undefined || !this.#hasReadyServer(request)) continue;
       const quietMs = now - Math.max(startedAt, this.#silentSince.get(request.nodeId) as number);
-      if (GONE_TAG in tags) request.abandon(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
+      if (SERVER_GONE_TAG in tags)
+        request.abandon(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
       else if (this.#stallMs > 0 && quietMs >= this.#stallMs)
         request.abandon(serverFailed('stalled', 'is frozen (--stall)'));
     }
     this.#isScheduled = false;
-    this.#schedule();
+    this.#scheduleCheck();
   }
 
   #hasReadyServer({ filter, policy }: RunningRequest): boolean {
@@ -86,7 +87,7 @@ export class SilentServerFailover {
 }
 
 function isSilent(tags: Tags): boolean {
-  return GONE_TAG in tags || NOT_RESPONDING_TAG in tags;
+  return SERVER_GONE_TAG in tags || NOT_RESPONDING_TAG in tags;
 }
 
-const CHECK_MS = 1_000;
+const CHECK_INTERVAL_MS = 1_000;

@@ -44,16 +44,16 @@ export const LIST_TAG = 'modelList';
  * The value of {@link LIST_TAG} for a response of {@link listMethod}; undefined for an empty list.
  */
 export function listTagOf(bytes: Uint8Array): string | undefined {
-  const text = Buffer.from(bytes).toString();
-  return text === '[]' ? undefined : `${bytes.length}-${hashText(text)}`;
+  const listText = Buffer.from(bytes).toString();
+  return listText === '[]' ? undefined : `${bytes.length}-${hashText(listText)}`;
 }
 
 /** Reads a response of {@link listMethod}. */
 export function parseModelList(bytes: Uint8Array): readonly ListedModel[] {
-  const list = parseJson(Buffer.from(bytes).toString());
+  const parsedList = parseJson(Buffer.from(bytes).toString());
   const isModel = (model: unknown): model is ListedModel =>
     isObject(model) && typeof model.name === 'string' && typeof model.ownName === 'string' && isObject(model.details);
-  return Array.isArray(list) ? list.filter(isModel) : [];
+  return Array.isArray(parsedList) ? parsedList.filter(isModel) : [];
 }
 
 /**
@@ -78,8 +78,10 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
     // SGLang lists a LoRA adapter under the adapter's name, but serves a request for that name with
     // the base model. To get the adapter, a request must ask for `BASE:ADAPTER`.
     const ownName = owner === 'sglang' && typeof parent === 'string' ? `${parent}:${id}` : id;
-    const others = Array.isArray(aliases) ? aliases.filter((alias) => typeof alias === 'string' && alias !== id) : [];
-    return [{ name: id, ownName, details }, ...others.map((name) => ({ name, ownName: name, details }))];
+    const otherAliases = Array.isArray(aliases)
+      ? aliases.filter((alias) => typeof alias === 'string' && alias !== id)
+      : [];
+    return [{ name: id, ownName, details }, ...otherAliases.map((name) => ({ name, ownName: name, details }))];
   });
   const isAdapter = ({ details }: ListedModel): number => Number(typeof details.parent === 'string');
   return models.sort((a, b) => isAdapter(a) - isAdapter(b) || (a.name < b.name ? -1 : 1));
@@ -91,17 +93,23 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
  * prompt may go to either server.
  */
 export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject {
-  const lengthsIn = (fields: unknown): [string, number][] =>
+  const contextLengthsIn = (fields: unknown): [string, number][] =>
     CONTEXT_FIELDS.flatMap((name) =>
       isObject(fields) && typeof fields[name] === 'number' && fields[name] > 0 ? [[name, fields[name]]] : [],
     );
-  const smallest = Math.min(...[first, first.meta, second, second.meta].flatMap(lengthsIn).map(([, length]) => length));
-  const capped = (fields: JsonObject): JsonObject => ({
+  const minContextLength = Math.min(
+    ...[first, first.meta, second, second.meta].flatMap(contextLengthsIn).map(([, length]) => length),
+  );
+  const withCappedContext = (fields: JsonObject): JsonObject => ({
     ...fields,
-    ...Object.fromEntries(lengthsIn(fields).map(([name]) => [name, smallest])),
+    ...Object.fromEntries(contextLengthsIn(fields).map(([name]) => [name, minContextLength])),
   });
-  const merged = capped(isLoaded(second) && !isLoaded(first) ? { ...first, ...second } : { ...second, ...first });
-  return isObject(merged.meta) ? { ...merged, meta: capped(merged.meta) } : merged;
+  const mergedDetails = withCappedContext(
+    isLoaded(second) && !isLoaded(first) ? { ...first, ...second } : { ...second, ...first },
+  );
+  return isObject(mergedDetails.meta)
+    ? { ...mergedDetails, meta: withCappedContext(mergedDetails.meta) }
+    : mergedDetails;
 }
 
 /** Whether the details say that the model is loaded, which llama.cpp reports in router mode. */

@@ -27,7 +27,7 @@ export class Offers {
    */
   readonly hasModels: boolean;
   /** The models by name, both with and without the suffix `:latest`. */
-  readonly #byName = new Map<string, ListedModel>();
+  readonly #modelsByName = new Map<string, ListedModel>();
   /** The models of a server that ignores case, by their names in lower case. */
   readonly #byLowerCase = new Map<string, ListedModel>();
 
@@ -36,9 +36,9 @@ export class Offers {
     this.hasModels = hasList || models.length > 0;
     this.models = models;
     this.paths = paths;
-    for (const model of models) this.#byName.set(withoutLatest(model.name), model);
+    for (const model of models) this.#modelsByName.set(withoutLatest(model.name), model);
     for (const model of models) {
-      this.#byName.set(model.name, model);
+      this.#modelsByName.set(model.name, model);
       if (isOllamas(model) || model.details.owned_by === 'llamacpp')
         this.#byLowerCase.set(withoutLatest(model.name.toLowerCase()), model);
     }
@@ -46,8 +46,8 @@ export class Offers {
 
   find(requested: string): FoundModel | undefined {
     const model =
-      this.#byName.get(requested) ??
-      this.#byName.get(withoutLatest(requested)) ??
+      this.#modelsByName.get(requested) ??
+      this.#modelsByName.get(withoutLatest(requested)) ??
       this.#byLowerCase.get(withoutLatest(requested.toLowerCase()));
     if (model === undefined) return this.#findAdapter(requested);
     const acceptsRequestedName = model.name === model.ownName && isOllamas(model);
@@ -59,11 +59,21 @@ export class Offers {
    * vLLM expects only the adapter's name.
    */
   #findAdapter(requested: string): FoundModel | undefined {
-    for (let at = requested.indexOf(':'); at > 0 && at < MAX_BASE_LENGTH; at = requested.indexOf(':', at + 1)) {
-      const [base, adapter] = [this.#byName.get(requested.slice(0, at)), this.#byName.get(requested.slice(at + 1))];
-      if (base === undefined || adapter === undefined || isOllamas(base)) continue;
-      const isCompleteName = adapter.details.owned_by === 'vllm' || adapter.ownName.startsWith(`${base.ownName}:`);
-      return { name: adapter.name, sentName: isCompleteName ? adapter.ownName : `${base.ownName}:${adapter.ownName}` };
+    for (
+      let colonIndex = requested.indexOf(':');
+      colonIndex > 0 && colonIndex < MAX_BASE_LENGTH;
+      colonIndex = requested.indexOf(':', colonIndex + 1)
+    ) {
+      const [baseModel, adapter] = [
+        this.#modelsByName.get(requested.slice(0, colonIndex)),
+        this.#modelsByName.get(requested.slice(colonIndex + 1)),
+      ];
+      if (baseModel === undefined || adapter === undefined || isOllamas(baseModel)) continue;
+      const isCompleteName = adapter.details.owned_by === 'vllm' || adapter.ownName.startsWith(`${baseModel.ownName}:`);
+      return {
+        name: adapter.name,
+        sentName: isCompleteName ? adapter.ownName : `${baseModel.ownName}:${adapter.ownName}`,
+      };
     }
     return undefined;
   }

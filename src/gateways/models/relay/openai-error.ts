@@ -48,15 +48,15 @@ export function badGateway(what: string): RpcError {
  * could reveal workers or their addresses are replaced.
  */
 export function toOpenAiError(error: RpcError): OpenAiError {
-  const { status, message, code } = describe(error);
+  const { status, message, code } = describeError(error);
   const retryAfter =
     error.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(error.retryAfterMs / 1_000)) };
   const param = error instanceof RequestError ? error.param : null;
   const headers = { ...retryAfter, ...(error instanceof HttpError && error.headers) };
-  return { status, body: { error: { message, type: typeOf(status), param, code } }, headers };
+  return { status, body: { error: { message, type: errorTypeOf(status), param, code } }, headers };
 }
 
-function describe(error: RpcError): { readonly status: number; readonly message: string; readonly code: string } {
+function describeError(error: RpcError): { readonly status: number; readonly message: string; readonly code: string } {
   const { message } = error;
   if (error instanceof RequestError) return { status: error.status, message, code: error.openAiCode };
   if (error.code === 'NOT_FOUND') return { status: 404, message, code: 'not_found' };
@@ -89,8 +89,10 @@ export function toErrorBody(status: number, text: string): string {
         ? serverMessage
         : JSON.stringify(serverMessage);
   const message =
-    serverMessage === undefined ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED)}` : detail;
-  return JSON.stringify({ error: { message, type: typeOf(status), param: null, code: 'server_response' } });
+    serverMessage === undefined
+      ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED_LENGTH)}`
+      : detail;
+  return JSON.stringify({ error: { message, type: errorTypeOf(status), param: null, code: 'server_response' } });
 }
 
 /** Parses JSON, and returns undefined instead of throwing if the text is not valid. */
@@ -108,10 +110,10 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-function typeOf(status: number): string {
+function errorTypeOf(status: number): string {
   if (status === 429) return 'rate_limit_error';
   return status < 500 ? 'invalid_request_error' : 'server_error';
 }
 
 const BAD_GATEWAY_KEY = 'rpcnet-bad-gateway';
-const MAX_QUOTED = 300;
+const MAX_QUOTED_LENGTH = 300;

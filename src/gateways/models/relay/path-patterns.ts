@@ -69,9 +69,13 @@ function matchesEncoded(pattern: string, path: string): boolean {
  * before the first variable and after the last variable is compared.
  */
 function matchesSegment(pattern: string, segment: string): boolean {
-  const [, before, after] = /^([^{]*)\{.*\}([^}]*)$/u.exec(pattern) ?? [];
-  if (before === undefined || after === undefined) return false;
-  return segment.length > before.length + after.length && segment.startsWith(before) && segment.endsWith(after);
+  const [, literalPrefix, literalSuffix] = /^([^{]*)\{.*\}([^}]*)$/u.exec(pattern) ?? [];
+  if (literalPrefix === undefined || literalSuffix === undefined) return false;
+  return (
+    segment.length > literalPrefix.length + literalSuffix.length &&
+    segment.startsWith(literalPrefix) &&
+    segment.endsWith(literalSuffix)
+  );
 }
 
 /**
@@ -80,11 +84,12 @@ function matchesSegment(pattern: string, segment: string): boolean {
  * times. Some also treat a backslash as a slash, or cut a segment at a semicolon.
  */
 function isSafeSegment(segment: string): boolean {
-  for (let text = segment, rounds = 0; rounds < MAX_DECODINGS; rounds++) {
-    if (/[/\\\p{Cc}]|^\.\.?(?:$|[;#?])/u.test(text) || (rounds === 0 && text.includes('#'))) return false;
-    const decoded = decodeEscapes(text);
-    if (decoded === text) return true;
-    text = decoded;
+  for (let segmentText = segment, decodingCount = 0; decodingCount < MAX_DECODINGS; decodingCount++) {
+    if (/[/\\\p{Cc}]|^\.\.?(?:$|[;#?])/u.test(segmentText) || (decodingCount === 0 && segmentText.includes('#')))
+      return false;
+    const decodedText = decodeEscapes(segmentText);
+    if (decodedText === segmentText) return true;
+    segmentText = decodedText;
   }
   return false;
 }

@@ -101,9 +101,9 @@ export function relayService(
 export function endToEndHeaders(raw: readonly string[]): HeaderList {
   const headers: [string, string][] = [];
   const connectionHeaders: string[] = [];
-  for (let at = 0; at < raw.length; at += 2) {
-    const name = (raw[at] as string).toLowerCase();
-    const value = raw[at + 1] as string;
+  for (let nameIndex = 0; nameIndex < raw.length; nameIndex += 2) {
+    const name = (raw[nameIndex] as string).toLowerCase();
+    const value = raw[nameIndex + 1] as string;
     if (!HOP_BY_HOP.test(name)) headers.push([name, value]);
     else if (name === 'connection' && value !== 'keep-alive')
       connectionHeaders.push(...value.toLowerCase().split(/\s*,\s*/u));
@@ -143,8 +143,8 @@ export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
 export type ServerNames = { readonly server: string; readonly node: string | undefined };
 
 export function serverNames(worker: Pick<Worker, 'tags' | 'label' | 'nodeId'>): ServerNames {
-  const server = worker.tags[SERVER_TAG] ?? worker.label;
-  return { server, node: worker.nodeId === server ? undefined : worker.nodeId };
+  const serverName = worker.tags[SERVER_TAG] ?? worker.label;
+  return { server: serverName, node: worker.nodeId === serverName ? undefined : worker.nodeId };
 }
 
 function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
@@ -157,7 +157,7 @@ function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
 
 function readHeaders(reader: ByteReader): HeaderList {
   const headers: [string, string][] = [];
-  for (let left = reader.readCount(2, HEADER_MEMORY_BYTES); left > 0; left--)
+  for (let headersLeft = reader.readCount(2, HEADER_MEMORY_BYTES); headersLeft > 0; headersLeft--)
     headers.push([reader.readString(), reader.readString()]);
   return headers;
 }

@@ -8,9 +8,9 @@ import { parseJson } from '../relay/openai-error.ts';
  * being terminated.
  */
 export class JsonSummary {
-  readonly #kept = new ByteWriter();
+  readonly #summaryBytes = new ByteWriter();
   /** The nesting depth of the objects and lists that are kept in the summary. */
-  #depth = 0;
+  #nestingDepth = 0;
   /** The nesting depth of lists within the part that is currently being omitted. */
   #skippedDepth = 0;
   #isInString = false;
@@ -23,12 +23,12 @@ export class JsonSummary {
   add(chunk: Uint8Array): void {
     const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length);
     const delimiters = new DelimiterFinder(bytes);
-    for (let at = 0; at < bytes.length; at++) {
-      if (this.#isInString) at = this.#readString(bytes, at);
-      else if (this.#skippedDepth === 0) this.#keep(bytes[at] as number);
+    for (let byteOffset = 0; byteOffset < bytes.length; byteOffset++) {
+      if (this.#isInString) byteOffset = this.#readString(bytes, byteOffset);
+      else if (this.#skippedDepth === 0) this.#keepByte(bytes[byteOffset] as number);
       else {
-        at = delimiters.next(at);
-        this.#skip(bytes[at]);
+        byteOffset = delimiters.next(byteOffset);
+        this.#skipDelimiter(bytes[byteOffset]);
       }
     }
   }
@@ -38,37 +38,41 @@ export class JsonSummary {
    * empty object if the response is a complete object, but even its summary is too large to parse.
    */
   parse(): unknown {
-    if (this.#isInString || this.#depth !== 0 || this.#skippedDepth !== 0) return undefined;
-    const text = this.#kept.view().toString();
-    if (!this.#isFull) return parseJson(text);
-    return /^\s*\{/u.test(text) ? {} : undefined;
+    if (this.#isInString || this.#nestingDepth !== 0 || this.#skippedDepth !== 0) return undefined;
+    const summaryText = this.#summaryBytes.view().toString();
+    if (!this.#isFull) return parseJson(summaryText);
+    return /^\s*\{/u.test(summaryText) ? {} : undefined;
   }
 
   get #isFull(): boolean {
-    return this.#kept.position >= MAX_PARSED_BYTES;
+    return this.#summaryBytes.position >= MAX_PARSED_BYTES;
   }
 
-  #keep(byte: number): void {
-    if (!this.#isFull) this.#kept.writeUint8(byte);
+  #keepByte(byte: number): void {
+    if (!this.#isFull) this.#summaryBytes.writeUint8(byte);
     if (byte === QUOTE) {
       this.#isInString = true;
-      this.#stringStart = this.#kept.position;
+      this.#stringStart = this.#summaryBytes.position;
       this.#stringBytes = 0;
     } else if (byte === OPEN_BRACKET && !this.#isAtChoices()) this.#skippedDepth = 1;
-    else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) this.#depth++;
-    else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) this.#depth--;
+    else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) this.#nestingDepth++;
+    else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) this.#nestingDepth--;
   }
 
   #isAtChoices(): boolean {
-    const start = this.#stringStart;
-    return this.#depth === 1 && this.#kept.view().toString('latin1', start, start + CHOICES.length) === CHOICES;
+    const stringStart = this.#stringStart;
+    return (
+      this.#nestingDepth === 1 &&
+      this.#summaryBytes.view().toString('latin1', stringStart, stringStart + CHOICES_KEY_TEXT.length) ===
+        CHOICES_KEY_TEXT
+    );
   }
 
-  #skip(delimiter: number | undefined): void {
+  #skipDelimiter(delimiter: number | undefined): void {
     if (delimiter === QUOTE) this.#isInString = true;
     else if (delimiter === OPEN_BRACKET) this.#skippedDepth++;
     else if (delimiter === CLOSE_BRACKET && --this.#skippedDepth === 0 && !this.#isFull)
-      this.#kept.writeUint8(delimiter);
+      this.#summaryBytes.writeUint8(delimiter);
   }
 
   /**
@@ -76,18 +80,18 @@ export class JsonSummary {
    * length if the string continues in the next chunk.
    */
   #readString(bytes: Buffer, start: number): number {
-    const from = this.#isInEscape ? start + 1 : start;
-    const end = closingQuote(bytes, from);
-    this.#isInString = end === bytes.length;
-    this.#isInEscape = this.#isInString && isEscaped(bytes, from, end);
-    if (this.#skippedDepth > 0 || this.#isFull) return end;
-    this.#stringBytes += end - start;
-    if (this.#stringBytes <= LONG_STRING_BYTES) this.#kept.writeRaw(bytes.subarray(start, end + 1));
+    const searchStart = this.#isInEscape ? start + 1 : start;
+    const quoteOffset = closingQuote(bytes, searchStart);
+    this.#isInString = quoteOffset === bytes.length;
+    this.#isInEscape = this.#isInString && isEscaped(bytes, searchStart, quoteOffset);
+    if (this.#skippedDepth > 0 || this.#isFull) return quoteOffset;
+    this.#stringBytes += quoteOffset - start;
+    if (this.#stringBytes <= LONG_STRING_BYTES) this.#summaryBytes.writeRaw(bytes.subarray(start, quoteOffset + 1));
     else if (!this.#isInString) {
-      this.#kept.position = this.#stringStart;
-      this.#kept.writeRaw(SHORTENED);
+      this.#summaryBytes.position = this.#stringStart;
+      this.#summaryBytes.writeRaw(SHORTENED_STRING_END);
     }
-    return end;
+    return quoteOffset;
   }
 }
 
@@ -96,19 +100,19 @@ export class JsonSummary {
  * none. `from` must be inside the string, and not in the middle of an escape sequence.
  */
 export function closingQuote(bytes: Buffer, from: number): number {
-  for (let at = from; ; at++) {
-    const scanEnd = Math.min(at + SCAN_BYTES, bytes.length);
-    while (at < scanEnd && bytes[at] !== QUOTE) at++;
-    if (at >= scanEnd) at = bytes.indexOf(QUOTE, at);
-    if (at < 0) return bytes.length;
-    if (!isEscaped(bytes, from, at)) return at;
+  for (let byteOffset = from; ; byteOffset++) {
+    const scanEnd = Math.min(byteOffset + MANUAL_SCAN_BYTES, bytes.length);
+    while (byteOffset < scanEnd && bytes[byteOffset] !== QUOTE) byteOffset++;
+    if (byteOffset >= scanEnd) byteOffset = bytes.indexOf(QUOTE, byteOffset);
+    if (byteOffset < 0) return bytes.length;
+    if (!isEscaped(bytes, from, byteOffset)) return byteOffset;
   }
 }
 
 function isEscaped(bytes: Buffer, from: number, at: number): boolean {
-  let first = at;
-  while (first > from && bytes[first - 1] === BACKSLASH) first--;
-  return (at - first) % 2 === 1;
+  let backslashesStart = at;
+  while (backslashesStart > from && bytes[backslashesStart - 1] === BACKSLASH) backslashesStart--;
+  return (at - backslashesStart) % 2 === 1;
 }
 
 /**
@@ -117,9 +121,9 @@ function isEscaped(bytes: Buffer, from: number, at: number): boolean {
  */
 class DelimiterFinder {
   readonly #bytes: Buffer;
-  #quote = -1;
-  #open = -1;
-  #close = -1;
+  #nextQuoteOffset = -1;
+  #openBracketOffset = -1;
+  #closeBracketOffset = -1;
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes;
@@ -130,18 +134,19 @@ class DelimiterFinder {
    */
   next(from: number): number {
     const bytes = this.#bytes;
-    const scanEnd = Math.min(from + SCAN_BYTES, bytes.length);
-    for (let at = from; at < scanEnd; at++)
-      if (bytes[at] === QUOTE || bytes[at] === OPEN_BRACKET || bytes[at] === CLOSE_BRACKET) return at;
-    if (this.#quote < scanEnd) this.#quote = this.#find(QUOTE, scanEnd);
-    if (this.#open < scanEnd) this.#open = this.#find(OPEN_BRACKET, scanEnd);
-    if (this.#close < scanEnd) this.#close = this.#find(CLOSE_BRACKET, scanEnd);
-    return Math.min(this.#quote, this.#open, this.#close);
+    const scanEnd = Math.min(from + MANUAL_SCAN_BYTES, bytes.length);
+    for (let byteOffset = from; byteOffset < scanEnd; byteOffset++)
+      if (bytes[byteOffset] === QUOTE || bytes[byteOffset] === OPEN_BRACKET || bytes[byteOffset] === CLOSE_BRACKET)
+        return byteOffset;
+    if (this.#nextQuoteOffset < scanEnd) this.#nextQuoteOffset = this.#findByte(QUOTE, scanEnd);
+    if (this.#openBracketOffset < scanEnd) this.#openBracketOffset = this.#findByte(OPEN_BRACKET, scanEnd);
+    if (this.#closeBracketOffset < scanEnd) this.#closeBracketOffset = this.#findByte(CLOSE_BRACKET, scanEnd);
+    return Math.min(this.#nextQuoteOffset, this.#openBracketOffset, this.#closeBracketOffset);
   }
 
-  #find(byte: number, from: number): number {
-    const at = this.#bytes.indexOf(byte, from);
-    return at < 0 ? this.#bytes.length : at;
+  #findByte(byte: number, from: number): number {
+    const byteOffset = this.#bytes.indexOf(byte, from);
+    return byteOffset < 0 ? this.#bytes.length : byteOffset;
   }
 }
 
@@ -155,9 +160,9 @@ const LONG_STRING_BYTES = 128;
  * This many bytes are scanned in JavaScript before `indexOf` is called, because the native search
  * is faster only over longer distances.
  */
-const SCAN_BYTES = 16;
-const CHOICES = 'choices"';
-const SHORTENED = Buffer.from('-"');
+const MANUAL_SCAN_BYTES = 16;
+const CHOICES_KEY_TEXT = 'choices"';
+const SHORTENED_STRING_END = Buffer.from('-"');
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const OPEN_BRACKET = 0x5b;

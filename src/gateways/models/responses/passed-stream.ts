@@ -19,25 +19,25 @@ export class PassedStream implements StreamReader {
   chunks = 0;
   tokens: Partial<TokenCounts> = {};
   readonly #format: StreamFormat;
-  readonly #isLines: boolean;
+  readonly #isLineDelimited: boolean;
   readonly #maxLength: number;
   readonly #splitter: EventSplitter;
-  readonly #skips: ShouldWithholdRefusal;
-  #held = '';
+  readonly #shouldWithhold: ShouldWithholdRefusal;
+  #withheldText = '';
   #hasContent = false;
   /** The event in which the server reported its failure. */
   #failedEvent: string | undefined;
 
   constructor(format: StreamFormat, maxLength: number, skips: ShouldWithholdRefusal) {
-    this.#skips = skips;
+    this.#shouldWithhold = skips;
     this.#format = format;
-    this.#isLines = format.contentType === 'application/x-ndjson';
+    this.#isLineDelimited = format.contentType === 'application/x-ndjson';
     this.#maxLength = maxLength;
-    this.#splitter = new EventSplitter(this.#isLines ? 'lines' : 'events');
+    this.#splitter = new EventSplitter(this.#isLineDelimited ? 'lines' : 'events');
   }
 
   get isHolding(): boolean {
-    return this.#held !== '' && !this.#isLines;
+    return this.#withheldText !== '' && !this.#isLineDelimited;
   }
 
   get whyNotResumable(): string | undefined {
@@ -53,54 +53,63 @@ export class PassedStream implements StreamReader {
   }
 
   pass(bytes: Uint8Array): string {
-    let passed = '';
-    for (const event of this.#splitter.split(bytes)) if (!this.failure) passed += this.#passEvent(event);
-    if (this.#splitter.unfinished.length + this.#held.length > this.#maxLength)
+    let outputText = '';
+    for (const event of this.#splitter.split(bytes)) if (!this.failure) outputText += this.#passEvent(event);
+    if (this.#splitter.unfinished.length + this.#withheldText.length > this.#maxLength)
       this.failure ??= serverFailed('invalid', 'sent an event without an end');
-    return passed;
+    return outputText;
   }
 
   end(): string {
     // The last event may lack its line break.
     const { unfinished } = this.#splitter;
     const isWhole = this.isComplete || !this.#format.isLast || parseJson(this.#dataOf(unfinished) ?? '') !== undefined;
-    const last = unfinished !== '' && isWhole ? this.#passEvent(unfinished) : '';
+    const lastEventText = unfinished !== '' && isWhole ? this.#passEvent(unfinished) : '';
     if (!this.isComplete && this.#format.isLast) this.failure ??= serverFailed('broke_off', 'ended its stream early');
-    return this.failure ? last : this.#held + last;
+    return this.failure ? lastEventText : this.#withheldText + lastEventText;
   }
 
   #passEvent(text: string): string {
     const data = isPing(text) ? undefined : this.#dataOf(text);
     const event = data === undefined ? undefined : parseJson(data);
-    const type = isObject(event) ? String(event.type) : '';
+    const eventType = isObject(event) ? String(event.type) : '';
     const isProgress = isObject(event) && isPrefillProgress(event);
-    if (data !== undefined && type !== 'ping') {
+    if (data !== undefined && eventType !== 'ping') {
       this.progress++;
-      this.failure = isObject(event) && !this.isComplete ? this.#read(event, data, isErrorEvent(text)) : undefined;
+      this.failure =
+        isObject(event) && !this.isComplete ? this.#inspectEvent(event, data, isErrorEvent(text)) : undefined;
       if (this.failure) this.#failedEvent = this.#format.failureEvent?.(event as JsonObject) ?? text;
-      else this.#hasContent ||= !isProgress && !this.#format.preambleTypes?.includes(type);
+      else this.#hasContent ||= !isProgress && !this.#format.preambleTypes?.includes(eventType);
     }
     if (this.failure) return '';
-    const passed = this.#held + text;
-    const isHeld = !this.#hasContent && !isProgress;
-    this.#held = isHeld ? passed : '';
-    return isHeld ? '' : passed;
+    const outputText = this.#withheldText + text;
+    const shouldHoldEvent = !this.#hasContent && !isProgress;
+    this.#withheldText = shouldHoldEvent ? outputText : '';
+    return shouldHoldEvent ? '' : outputText;
   }
 
   /**
    * Updates the token counts and the completion state from an event. If the event reports a failure
    * of the server, returns that failure.
    */
-  #read(event: JsonObject, data: string, isNamedError: boolean): RpcError | undefined {
+  #inspectEvent(event: JsonObject, data: string, isNamedError: boolean): RpcError | undefined {
     const { type, response, message } = event;
-    const inner = [response, message].find((part) => isObject(part) && isObject(part.usage)) as JsonObject | undefined;
-    if (inner || event.usage || event.done) this.tokens = { ...this.tokens, ...tokensIn(inner ?? event) };
+    const partWithUsage = [response, message].find((part) => isObject(part) && isObject(part.usage)) as
+      | JsonObject
+      | undefined;
+    if (partWithUsage || event.usage || event.done)
+      this.tokens = { ...this.tokens, ...tokensIn(partWithUsage ?? event) };
     const error =
       this.#format.nestedError?.(event) ?? (isNamedError || event.error || type === 'error' ? event : undefined);
-    const code = this.#format.errorCode;
-    const skips = this.#hasContent ? undefined : this.#skips;
+    const errorCode = this.#format.errorCode;
+    const shouldWithhold = this.#hasContent ? undefined : this.#shouldWithhold;
     const failure =
-      error && failureInEvent(code ? { code } : error, error === event ? data : JSON.stringify(error), skips);
+      error &&
+      failureInEvent(
+        errorCode ? { code: errorCode } : error,
+        error === event ? data : JSON.stringify(error),
+        shouldWithhold,
+      );
     if (failure) return failure;
     this.isComplete = error !== undefined || (this.#format.isLast?.(event) ?? false);
     if (this.#format.isChunk(event) && !isPrefillProgress(event)) this.chunks++;
@@ -108,7 +117,7 @@ export class PassedStream implements StreamReader {
   }
 
   #dataOf(text: string): string | undefined {
-    return this.#isLines ? text.trim() || undefined : dataOf(text);
+    return this.#isLineDelimited ? text.trim() || undefined : dataOf(text);
   }
 }
 

@@ -112,14 +112,14 @@ export class WholeResponse implements ResponseReader {
   readonly chunks: Uint8Array[] = [];
   readonly #head: ResponseHead;
   readonly #options: WholeOptions;
-  readonly #isChecked: boolean;
+  readonly #shouldCheckBody: boolean;
   /** A summary of the JSON, which is created once the body is too large to be parsed in full. */
   #summary: JsonSummary | undefined;
 
   constructor(head: ResponseHead, options: WholeOptions) {
     this.#head = head;
     this.#options = options;
-    this.#isChecked = head.status < 400 && options.expects !== 'anything';
+    this.#shouldCheckBody = head.status < 400 && options.expects !== 'anything';
   }
 
   pass(bytes: Uint8Array): Output {
@@ -129,7 +129,7 @@ export class WholeResponse implements ResponseReader {
     if (this.progress > maxBytes)
       this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
     else if (this.#summary) this.#summary.add(bytes);
-    else if (this.#isChecked && this.progress > PARSED_WHOLE_BYTES) {
+    else if (this.#shouldCheckBody && this.progress > PARSED_WHOLE_BYTES) {
       this.#summary = new JsonSummary();
       for (const chunk of this.chunks) this.#summary.add(chunk);
     }
@@ -138,20 +138,22 @@ export class WholeResponse implements ResponseReader {
 
   end(): Output {
     const { status } = this.#head;
-    if (isFailureStatus(status)) this.failure = serverReportedError({ ...this.#head, body: this.#joined() });
-    else if (isRefusalStatus(status) && this.#options.skips?.(status, this.#joined()))
-      this.failure = serverRefused({ ...this.#head, body: this.#joined() });
-    else if (this.#isChecked)
-      this.failure = this.#check(this.#summary ? this.#summary.parse() : parseJson(this.#joined().toString()));
+    if (isFailureStatus(status)) this.failure = serverReportedError({ ...this.#head, body: this.#joinedChunks() });
+    else if (isRefusalStatus(status) && this.#options.skips?.(status, this.#joinedChunks()))
+      this.failure = serverRefused({ ...this.#head, body: this.#joinedChunks() });
+    else if (this.#shouldCheckBody)
+      this.failure = this.#checkBody(
+        this.#summary ? this.#summary.parse() : parseJson(this.#joinedChunks().toString()),
+      );
     if (this.failure) this.chunks.length = 0;
     return '';
   }
 
-  #joined(): Buffer {
+  #joinedChunks(): Buffer {
     return Buffer.concat(this.chunks);
   }
 
-  #check(json: unknown): RpcError | undefined {
+  #checkBody(json: unknown): RpcError | undefined {
     const { status } = this.#head;
     if (this.#options.expects === 'json' && json !== undefined && !isObject(json)) return undefined;
     if (status >= 300 || !isObject(json)) return serverFailed('invalid', `responded with ${status} and no JSON object`);
@@ -159,7 +161,7 @@ export class WholeResponse implements ResponseReader {
       return serverFailed('invalid', 'responded without the stream that was asked for');
     this.tokens = tokensIn(json);
     return json.error || json.object === 'error'
-      ? failureInEvent(json, this.#joined(), this.#options.skips)
+      ? failureInEvent(json, this.#joinedChunks(), this.#options.skips)
       : abortIn(json);
   }
 }
@@ -196,16 +198,16 @@ export function tokensIn({
   if (isObject(usage)) {
     // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache, so
     // those are added.
-    const input = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
-    return countsOf(input, usage.completion_tokens ?? usage.output_tokens);
+    const inputTokens = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
+    return tokenCountsOf(inputTokens, usage.completion_tokens ?? usage.output_tokens);
   }
-  if (read !== undefined) return countsOf(read, written);
+  if (read !== undefined) return tokenCountsOf(read, written);
   return isObject(timings)
-    ? countsOf(Number(timings.prompt_n) + Number(timings.cache_n ?? 0), timings.predicted_n)
+    ? tokenCountsOf(Number(timings.prompt_n) + Number(timings.cache_n ?? 0), timings.predicted_n)
     : {};
 }
 
-function countsOf(input: unknown, output: unknown): Partial<TokenCounts> {
+function tokenCountsOf(input: unknown, output: unknown): Partial<TokenCounts> {
   const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && (value as number) >= 0;
   return { ...(isCount(input) && { input }), ...(isCount(output) && { output }) };
 }

@@ -5,32 +5,41 @@ export class EventSplitter {
   readonly #decoder = new StringDecoder();
   /** The received text of an event that is not complete yet. */
   unfinished = '';
-  readonly #unit: 'events' | 'lines';
+  readonly #splitUnit: 'events' | 'lines';
 
   constructor(unit: 'events' | 'lines' = 'events') {
-    this.#unit = unit;
+    this.#splitUnit = unit;
   }
 
   /** Returns the events that these bytes complete, each with the empty line that ends it. */
   split(bytes: Uint8Array): string[] {
-    const added = this.#decoder.write(bytes as Buffer);
+    const newText = this.#decoder.write(bytes as Buffer);
     // Text without a line break cannot complete an event. Returning early avoids scanning a long
     // event again for each of its chunks.
-    if (!added.includes('\n')) {
-      this.unfinished += added;
+    if (!newText.includes('\n')) {
+      this.unfinished += newText;
       return [];
     }
-    const text = this.unfinished + added;
+    const bufferedText = this.unfinished + newText;
     const events: string[] = [];
-    let start = 0;
-    for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) {
-      const last = this.#unit === 'lines' ? at : text[at + 1] === '\r' ? at + 2 : at + 1;
-      if (text[last] !== '\n') continue;
-      events.push(text.slice(start, last + 1));
-      start = last + 1;
-      at = last;
+    let eventStart = 0;
+    for (
+      let newlineIndex = bufferedText.indexOf('\n');
+      newlineIndex >= 0;
+      newlineIndex = bufferedText.indexOf('\n', newlineIndex + 1)
+    ) {
+      const terminatorIndex =
+        this.#splitUnit === 'lines'
+          ? newlineIndex
+          : bufferedText[newlineIndex + 1] === '\r'
+            ? newlineIndex + 2
+            : newlineIndex + 1;
+      if (bufferedText[terminatorIndex] !== '\n') continue;
+      events.push(bufferedText.slice(eventStart, terminatorIndex + 1));
+      eventStart = terminatorIndex + 1;
+      newlineIndex = terminatorIndex;
     }
-    this.unfinished = text.slice(start);
+    this.unfinished = bufferedText.slice(eventStart);
     return events;
   }
 }
@@ -38,8 +47,8 @@ export class EventSplitter {
 /** Returns the value of an event's `data` field, or undefined if the event has none. */
 export function dataOf(event: string): string | undefined {
   if (event.startsWith('data: ') && event.indexOf('\n') === event.length - 2) return event.slice('data: '.length, -2);
-  const lines = event.split(/\r?\n/u).filter((line) => line.startsWith('data:'));
-  return lines.length === 0 ? undefined : lines.map((line) => line.replace(/^data: ?/u, '')).join('\n');
+  const dataLines = event.split(/\r?\n/u).filter((line) => line.startsWith('data:'));
+  return dataLines.length === 0 ? undefined : dataLines.map((line) => line.replace(/^data: ?/u, '')).join('\n');
 }
 
 /** Whether the event's name marks it as a keep-alive event. */
@@ -53,4 +62,4 @@ export function isErrorEvent(event: string): boolean {
 }
 
 /** A comment in an event stream, which keeps the connection open and which clients ignore. */
-export const COMMENT = ': waiting\n\n';
+export const KEEP_ALIVE_COMMENT = ': waiting\n\n';

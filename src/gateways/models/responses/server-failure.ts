@@ -40,9 +40,12 @@ export function serverFailed(outcome: RunOutcome, what: string): RpcError {
  * error event.
  */
 export function serverReportedError(response: UpstreamResponse, what = `responded with ${response.status}`): RpcError {
-  const seconds = Number(headerOf(response.headers, 'retry-after') ?? Number.NaN);
+  const retryAfterSeconds = Number(headerOf(response.headers, 'retry-after') ?? Number.NaN);
   const details = new ServerFailure(`${response.status}`, response);
-  return changedError(badGateway(what), { details, retryAfterMs: seconds > 0 ? 1_000 * seconds : undefined });
+  return changedError(badGateway(what), {
+    details,
+    retryAfterMs: retryAfterSeconds > 0 ? 1_000 * retryAfterSeconds : undefined,
+  });
 }
 
 /**

@@ -10,16 +10,16 @@ import type { Socket } from 'node:net';
  *
  * - A connection is closed after a stream or an error status.
  * - Other connections are reused only after the server has been seen to keep an idle connection
- *   open for {@link IDLE_MS}.
+ *   open for {@link IDLE_TIMEOUT_MS}.
  */
 export class Connections {
-  readonly #protocol: typeof http | typeof https;
+  readonly #httpModule: typeof http | typeof https;
   /**
    * The agent for connections that serve a single request. It sets `keepAlive` only to enable TCP
    * keep-alive probes, which detect a dead machine.
    */
   readonly #singleUseAgent: http.Agent;
-  #pool: http.Agent | undefined;
+  #keepAliveAgent: http.Agent | undefined;
   #isProbing = false;
   /**
    * Whether the latest response was neither an error nor a stream. Keep-alive is probed only after
@@ -29,8 +29,8 @@ export class Connections {
   #wasReusable = false;
 
   constructor(isSecure: boolean) {
-    this.#protocol = isSecure ? https : http;
-    this.#singleUseAgent = new this.#protocol.Agent({ keepAlive: true });
+    this.#httpModule = isSecure ? https : http;
+    this.#singleUseAgent = new this.#httpModule.Agent({ keepAlive: true });
   }
 
   /**
@@ -38,20 +38,20 @@ export class Connections {
    * its port may still respond on older connections.
    */
   request(options: RequestOptions, isHealthCheck: boolean): ClientRequest {
-    const isProbe = !isHealthCheck && this.#pool === undefined && this.#wasReusable && !this.#isProbing;
+    const isProbe = !isHealthCheck && this.#keepAliveAgent === undefined && this.#wasReusable && !this.#isProbing;
     const pool = isProbe
-      ? new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS })
+      ? new this.#httpModule.Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
       : isHealthCheck
         ? undefined
-        : this.#pool;
-    const request = this.#protocol.request(Object.assign(options, { agent: pool ?? this.#singleUseAgent }));
+        : this.#keepAliveAgent;
+    const request = this.#httpModule.request(Object.assign(options, { agent: pool ?? this.#singleUseAgent }));
     // If a server responds before it has read the body, Node.js 20 and 22 emit the failed write as
     // an error on a socket that has no listener, which would crash the process.
     if (!request.reusedSocket) request.once('socket', (socket) => socket.on('error', ignore));
     // After a refused connection, the server may come back as a different program, so its
     // keep-alive behavior must be probed again.
     request.on('error', ({ code }: NodeJS.ErrnoException) => {
-      if (code === 'ECONNREFUSED') this.#pool = undefined;
+      if (code === 'ECONNREFUSED') this.#keepAliveAgent = undefined;
     });
     request.on('response', (response) => {
       const { socket } = response;
@@ -78,7 +78,7 @@ export class Connections {
     });
     request.once('close', () =>
       socket.once('timeout', () => {
-        this.#pool ??= agent;
+        this.#keepAliveAgent ??= agent;
       }),
     );
   }
@@ -103,4 +103,4 @@ function ignore(): void {
  * How long an idle connection is kept. This is shorter than the 2 s after which gunicorn closes an
  * idle connection. uvicorn and llama.cpp wait for 5 s.
  */
-const IDLE_MS = 1_000;
+const IDLE_TIMEOUT_MS = 1_000;

@@ -3,18 +3,18 @@ import { expectInteger, invalidArgument } from '../../../base/errors/expect.ts';
 import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import {
-  CONTINUES_TAG,
+  CONTINUES_TEXT_TAG,
   FALLBACK_TAG,
   FAULT_TAG,
-  GONE_TAG,
-  IDEMPOTENT_TAG,
-  MODEL_TAG,
-  PATH_TAG,
+  IDEMPOTENT_TAG_PREFIX,
+  MODEL_TAG_PREFIX,
+  PATH_TAG_PREFIX,
+  SERVER_GONE_TAG,
 } from '../../../cluster/admin/model-tags.ts';
 import { NOT_RESPONDING_TAG } from '../../../cluster/pool/routing/worker.ts';
 import type { Tags } from '../../../cluster/swim/node-info.ts';
 import { MAX_TAG_BYTES, MAX_TAGS } from '../../../cluster/swim/tags.ts';
-import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/routes.ts';
+import { DEFAULT_PATHS, expandPaths, INFERENCE_ROUTES, needsModels } from '../dialects/routes.ts';
 import { expectPaths } from '../model-node.ts';
 import { LIST_TAG, type ListedModel, listTagOf, OLLAMA_STATUS_PATHS, parseModelNames } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
@@ -86,9 +86,9 @@ export class ModelServer {
    */
   readonly #listedPaths: readonly string[];
   readonly #models: readonly ListedModel[] | undefined;
-  #watch: ServerWatch | undefined;
+  #serverWatch: ServerWatch | undefined;
   #listener: ServerListener | undefined;
-  #list: Buffer = Buffer.from('[]');
+  #modelListBytes: Buffer = Buffer.from('[]');
 
   /** @throws RpcError `INVALID_ARGUMENT` */
   constructor(url: string | URL, options: ModelServerOptions) {
@@ -104,12 +104,12 @@ export class ModelServer {
     this.#paths = expandPaths(paths);
     this.#models = models && parseModelNames(models);
     this.#listedPaths = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
-    const keys = [
-      ...this.#listedPaths.map((path) => PATH_TAG + path),
-      ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path),
+    const tagKeys = [
+      ...this.#listedPaths.map((path) => PATH_TAG_PREFIX + path),
+      ...idempotentPaths.map((path) => IDEMPOTENT_TAG_PREFIX + path),
     ];
-    keys.push(SLOTLESS_TAG, ...(fallback ? [FALLBACK_TAG] : []));
-    this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
+    tagKeys.push(SLOTLESS_TAG, ...(fallback ? [FALLBACK_TAG] : []));
+    this.fixedTags = { role: 'worker', ...Object.fromEntries(tagKeys.map((key) => [key, ''])) };
   }
 
   /**
@@ -125,11 +125,11 @@ export class ModelServer {
     const onKeyRefused = (status: number): void => (listing === 'needed' ? listener.onKeyRefused(status) : undefined);
     const options = { clock, health, listing, capacity, models: this.#models, fallbackModels, onKeyRefused };
     this.#listener = listener;
-    this.#watch = new ServerWatch(this.upstream, options, (state) => {
-      this.#list = Buffer.from(JSON.stringify(state.models));
+    this.#serverWatch = new ServerWatch(this.upstream, options, (state) => {
+      this.#modelListBytes = Buffer.from(JSON.stringify(state.models));
       listener.onChange(state, this.#tagsOf(state, otherTags));
     });
-    return this.#watch.firstCheck;
+    return this.#serverWatch.firstCheck;
   }
 
   /**
@@ -137,8 +137,9 @@ export class ModelServer {
    * list first.
    */
   async list(request: Uint8Array): Promise<Buffer> {
-    if (request.length > 0 && this.#models === undefined && this.#listing !== 'none') await this.#watch?.refresh();
-    return this.#list;
+    if (request.length > 0 && this.#models === undefined && this.#listing !== 'none')
+      await this.#serverWatch?.refresh();
+    return this.#modelListBytes;
   }
 
   /** Forwards a request to the model server. */
@@ -148,20 +149,20 @@ export class ModelServer {
     const matchesRequest = (pattern: string): boolean => matchesPath(pattern, path);
     const isRead = request.method === 'GET' || request.method === 'HEAD';
     const isInference = request.method === 'POST' && (needsModels(path) || !this.#listedPaths.some(matchesRequest));
-    const send = (): ReturnType<Upstream['send']> => {
-      if (!this.#exposes(path)) throw unlistedPath(path, this.#paths);
+    const sendUpstream = (): ReturnType<Upstream['send']> => {
+      if (!this.#exposesPath(path)) throw unlistedPath(path, this.#paths);
       return upstream.send(request).on('response', ({ statusCode }) => {
         if (statusCode === 401 && isInference && !upstream.passesCredentials(request))
           this.#listener?.onKeyRefused(statusCode);
       });
     };
-    return new UpstreamCall(send, {
+    return new UpstreamCall(sendUpstream, {
       sendsHeadEarly: isVerbatim && !isInference,
       refuses503: !isVerbatim && (needsModels(path) || isRead),
       headersOf: (response) => this.#headersOf(response, isVerbatim),
       onActivity: () => void upstream.activityCount++,
       onEnd: (error) => {
-        if (error?.cause === UNREACHABLE) this.#watch?.setUnreachable(error.message);
+        if (error?.cause === UNREACHABLE) this.#serverWatch?.setUnreachable(error.message);
         onEnd(error);
       },
     });
@@ -173,7 +174,7 @@ export class ModelServer {
    */
   async ollamaStatus(request: Uint8Array): Promise<Buffer> {
     const path = Buffer.from(request).toString();
-    if (!OLLAMA_STATUS_PATHS.includes(path) || !this.#exposes('/api/chat')) return Buffer.alloc(0);
+    if (!OLLAMA_STATUS_PATHS.includes(path) || !this.#exposesPath('/api/chat')) return Buffer.alloc(0);
     // An error is ignored here, because the health check already reports a server that does not
     // respond.
     const response = await this.upstream.get(path).catch(() => undefined);
@@ -185,41 +186,44 @@ export class ModelServer {
    * configured models.
    */
   get hasOnlyOtherRoutes(): boolean {
-    return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#exposes(path));
+    return (
+      this.#models === undefined &&
+      ![...INFERENCE_ROUTES.keys()].some((path) => needsModels(path) && this.#exposesPath(path))
+    );
   }
 
   close(): void {
-    this.#watch?.close();
+    this.#serverWatch?.close();
   }
 
   get #listing(): WatchOptions['listing'] {
     if (this.#paths.some(needsModels)) return 'needed';
-    return [...ROUTES.keys()].some((path) => this.#exposes(path)) ? 'wanted' : 'none';
+    return [...INFERENCE_ROUTES.keys()].some((path) => this.#exposesPath(path)) ? 'wanted' : 'none';
   }
 
-  #exposes(path: string): boolean {
+  #exposesPath(path: string): boolean {
     return this.#paths.some((pattern) => matchesPath(pattern, path));
   }
 
   #headersOf({ rawHeaders, headers }: IncomingMessage, hasLength: boolean): HeaderList {
-    const length = hasLength ? headers['content-length'] : undefined;
-    const passed = endToEndHeaders(rawHeaders).map(([name, value]) =>
+    const contentLength = hasLength ? headers['content-length'] : undefined;
+    const forwardedHeaders = endToEndHeaders(rawHeaders).map(([name, value]) =>
       name === 'location' || name === 'content-location'
         ? ([name, this.upstream.publicLocation(value)] as const)
         : ([name, value] as const),
     );
-    return length === undefined ? passed : [...passed, ['content-length', length]];
+    return contentLength === undefined ? forwardedHeaders : [...forwardedHeaders, ['content-length', contentLength]];
   }
 
   #tagsOf({ models, fault, isSilent, isGone, canContinueMessage }: ServerState, otherTags: Tags): Tags {
-    const listTag = listTagOf(this.#list);
+    const listTag = listTagOf(this.#modelListBytes);
     return {
       ...modelTags(models, otherTags),
       ...(listTag !== undefined && { [LIST_TAG]: listTag }),
       ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
       ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
-      ...(isGone && { [GONE_TAG]: '' }),
-      ...(canContinueMessage && { [CONTINUES_TAG]: '' }),
+      ...(isGone && { [SERVER_GONE_TAG]: '' }),
+      ...(canContinueMessage && { [CONTINUES_TEXT_TAG]: '' }),
     };
   }
 }
@@ -230,13 +234,16 @@ export class ModelServer {
  */
 function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
   const tags: [string, string][] = [];
-  let bytes = Buffer.byteLength(JSON.stringify(otherTags));
-  for (const { name, ownName, details } of models.slice(0, MAX_TAGS - RESERVED_TAGS - Object.keys(otherTags).length)) {
+  let tagBytes = Buffer.byteLength(JSON.stringify(otherTags));
+  for (const { name, ownName, details } of models.slice(
+    0,
+    MAX_TAGS - RESERVED_TAG_COUNT - Object.keys(otherTags).length,
+  )) {
     // The value is left empty where possible, because gateways of the snapshot before 0.1.0 (commit
     // 2dc8f708) use only model tags without a value.
-    const tag: [string, string] = [MODEL_TAG + name, name === ownName || name === details.id ? '' : ownName];
-    bytes += Buffer.byteLength(JSON.stringify(tag));
-    if (bytes > MAX_TAG_BYTES - RESERVED_BYTES) break;
+    const tag: [string, string] = [MODEL_TAG_PREFIX + name, name === ownName || name === details.id ? '' : ownName];
+    tagBytes += Buffer.byteLength(JSON.stringify(tag));
+    if (tagBytes > MAX_TAG_BYTES - RESERVED_TAG_BYTES) break;
     tags.push(tag);
   }
   return Object.fromEntries(tags);
@@ -244,5 +251,5 @@ function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
 
 const MAX_FAULT_LENGTH = 200;
 /** The number of tags that are kept free for the server's state, health and capacity. */
-const RESERVED_TAGS = 8;
-const RESERVED_BYTES = 1_024;
+const RESERVED_TAG_COUNT = 8;
+const RESERVED_TAG_BYTES = 1_024;

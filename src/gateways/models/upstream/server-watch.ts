@@ -69,9 +69,9 @@ export class ServerWatch {
   #lastListText = '';
   #state: ServerState;
   /** The running health check, or the most recent one if none is running. */
-  #check: Promise<void>;
+  #latestCheck: Promise<void>;
   /** The health check that {@link refresh} has requested and that has not started yet. */
-  #refresh: Promise<void> | undefined;
+  #pendingRefresh: Promise<void> | undefined;
   #nextPoll: ScheduledTask | undefined;
   #nextTick: ScheduledTask | undefined;
   #lastActivityCount = 0;
@@ -97,9 +97,9 @@ export class ServerWatch {
       slots: undefined,
       canContinueMessage: false,
     };
-    this.#tick();
-    this.#check = this.#poll();
-    this.firstCheck = this.#check;
+    this.#tickSilenceTimer();
+    this.#latestCheck = this.#poll();
+    this.firstCheck = this.#latestCheck;
   }
 
   /**
@@ -107,19 +107,19 @@ export class ServerWatch {
    * updated with the result.
    */
   refresh(): Promise<void> {
-    this.#refresh ??= this.#check.then(() => {
-      this.#refresh = undefined;
+    this.#pendingRefresh ??= this.#latestCheck.then(() => {
+      this.#pendingRefresh = undefined;
       this.#nextPoll?.cancel();
-      if (!this.#isClosed) this.#check = this.#poll();
-      return this.#check;
+      if (!this.#isClosed) this.#latestCheck = this.#poll();
+      return this.#latestCheck;
     });
-    return this.#refresh;
+    return this.#pendingRefresh;
   }
 
   /** Marks the server as unreachable, after a request or a health check has failed to reach it. */
   setUnreachable(fault: string): void {
     this.#isUnreachable = true;
-    this.#change({ fault, isSilent: false });
+    this.#updateState({ fault, isSilent: false });
   }
 
   close(): void {
@@ -128,9 +128,11 @@ export class ServerWatch {
     this.#nextTick?.cancel();
   }
 
-  #change(changes: Partial<ServerState>): void {
-    const isSame = Object.entries(changes).every(([name, value]) => this.#state[name as keyof ServerState] === value);
-    if (this.#isClosed || isSame) return;
+  #updateState(changes: Partial<ServerState>): void {
+    const isUnchanged = Object.entries(changes).every(
+      ([name, value]) => this.#state[name as keyof ServerState] === value,
+    );
+    if (this.#isClosed || isUnchanged) return;
     this.#state = { ...this.#state, ...changes };
     this.#onChange(this.#state);
   }
@@ -139,29 +141,30 @@ export class ServerWatch {
    * Updates how long the server has been silent. The silence is measured in timer ticks instead of
    * elapsed time, so that a blocked event loop in this process does not count against the server.
    */
-  #tick(): void {
+  #tickSilenceTimer(): void {
     const { activityCount } = this.#upstream;
     this.#silentTicks = activityCount === this.#lastActivityCount ? this.#silentTicks + 1 : 0;
     this.#lastActivityCount = activityCount;
-    const isQuiet = this.#silentTicks * POLL_MS >= SILENT_MS;
-    this.#change({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
-    this.#nextTick = this.#clock.schedule(POLL_MS, () => this.#tick(), { unref: true });
+    const isQuiet = this.#silentTicks * POLL_INTERVAL_MS >= SILENT_AFTER_MS;
+    this.#updateState({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
+    this.#nextTick = this.#clock.schedule(POLL_INTERVAL_MS, () => this.#tickSilenceTimer(), { unref: true });
   }
 
   async #poll(): Promise<void> {
     try {
-      const found = await this.#checkServer();
+      const stateChanges = await this.#checkServer();
       this.#silentTicks = 0;
       this.#isUnreachable = false;
-      this.#change({ ...found, isSilent: false, isGone: false });
+      this.#updateState({ ...stateChanges, isSilent: false, isGone: false });
     } catch (error) {
       const { code, name } = error as NodeJS.ErrnoException;
       // A timeout does not make the server unreachable, because a server that is busy computing may
-      // respond late. The timeout only adds to the silence that `#tick` measures.
+      // respond late. The timeout only adds to the silence that `#tickSilenceTimer` measures.
       if (code !== 'ABORT_ERR' && name !== 'TimeoutError')
         this.setUnreachable(`The model server cannot be reached (${code})`);
     }
-    if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.refresh(), { unref: true });
+    if (!this.#isClosed)
+      this.#nextPoll = this.#clock.schedule(POLL_INTERVAL_MS, () => void this.refresh(), { unref: true });
   }
 
   async #checkServer(): Promise<Partial<ServerState>> {
@@ -171,30 +174,30 @@ export class ServerWatch {
     // After a fault, the slots and models are read again, because the server may have been
     // restarted as a different program or with different settings.
     const wasFaulty = this.#state.fault !== undefined;
-    const slots = capacity === undefined && wasFaulty ? { slots: await this.#readSlots() } : {};
+    const slotsUpdate = capacity === undefined && wasFaulty ? { slots: await this.#readSlots() } : {};
     if (listing === 'none' || (models !== undefined && !wasFaulty && this.#state.listed === undefined))
-      return { fault: undefined, ...slots };
-    const listed = health === MODELS_PATH ? healthResponse : await this.#upstream.get(MODELS_PATH);
-    const entries = modelsIn(listed.body);
+      return { fault: undefined, ...slotsUpdate };
+    const listResponse = health === MODELS_PATH ? healthResponse : await this.#upstream.get(MODELS_PATH);
+    const modelEntries = modelsIn(listResponse.body);
     // If a server has listed its models before and the request for the list now fails, the server
     // is assumed to still have exactly those models.
     const hasListFailed =
-      this.#lastListText !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
+      this.#lastListText !== '' && ([401, 403, 429].includes(listResponse.status) || listResponse.status >= 500);
     const configuredModels =
-      models ?? (entries === undefined && !hasListFailed ? this.#options.fallbackModels : undefined);
-    if (entries === undefined && !configuredModels?.length && (listing === 'needed' || hasListFailed))
-      return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
-    const text = entries === undefined ? '' : comparableListText(entries);
-    if (!wasFaulty && (text === this.#lastListText || hasListFailed)) return { fault: undefined };
-    this.#lastListText = text;
-    const own = modelsOfEntries(entries ?? []);
-    const canContinueMessage = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
+      models ?? (modelEntries === undefined && !hasListFailed ? this.#options.fallbackModels : undefined);
+    if (modelEntries === undefined && !configuredModels?.length && (listing === 'needed' || hasListFailed))
+      return { fault: `${statusText(MODELS_PATH, listResponse.status)}. It lists no models: name them with --model` };
+    const listText = modelEntries === undefined ? '' : comparableListText(modelEntries);
+    if (!wasFaulty && (listText === this.#lastListText || hasListFailed)) return { fault: undefined };
+    this.#lastListText = listText;
+    const serverModels = modelsOfEntries(modelEntries ?? []);
+    const canContinueMessage = serverModels.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
     return {
       fault: undefined,
-      ...slots,
+      ...slotsUpdate,
       canContinueMessage,
-      listed: entries && own,
-      models: configuredModels?.map((model) => withDetails(model, own)) ?? own,
+      listed: modelEntries && serverModels,
+      models: configuredModels?.map((model) => withDetails(model, serverModels)) ?? serverModels,
     };
   }
 
@@ -216,8 +219,8 @@ function comparableListText(entries: readonly JsonObject[]): string {
 
 /** Adds the details from the server's own list to a model that the operator has configured. */
 function withDetails(model: ListedModel, listed: readonly ListedModel[]): ListedModel {
-  const own = listed.find(({ name }) => withoutLatest(name) === withoutLatest(model.ownName));
-  return own === undefined ? model : { ...own, name: model.name };
+  const listedModel = listed.find(({ name }) => withoutLatest(name) === withoutLatest(model.ownName));
+  return listedModel === undefined ? model : { ...listedModel, name: model.name };
 }
 
 /**
@@ -225,17 +228,19 @@ function withDetails(model: ListedModel, listed: readonly ListedModel[]): Listed
  * Ollama sends `null` instead of an empty list.
  */
 function modelsIn(body: unknown): readonly JsonObject[] | undefined {
-  const data = isObject(body) && body.data !== undefined ? (body.data ?? []) : undefined;
-  return Array.isArray(data) ? data.filter((model) => isObject(model) && typeof model.id === 'string') : undefined;
+  const modelEntries = isObject(body) && body.data !== undefined ? (body.data ?? []) : undefined;
+  return Array.isArray(modelEntries)
+    ? modelEntries.filter((model) => isObject(model) && typeof model.id === 'string')
+    : undefined;
 }
 
 function statusText(path: string, status: number): string {
-  const text = `${path} responds with ${status}`;
-  if (status === 401 || status === 403) return `${text}: ${KEY_ADVICE}`;
-  return status === 404 ? `${text}: check the URL, or name another path with --health` : text;
+  const statusMessage = `${path} responds with ${status}`;
+  if (status === 401 || status === 403) return `${statusMessage}: ${API_KEY_ADVICE}`;
+  return status === 404 ? `${statusMessage}: check the URL, or name another path with --health` : statusMessage;
 }
 
-export const KEY_ADVICE =
+export const API_KEY_ADVICE =
   'give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)';
 export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
@@ -245,5 +250,5 @@ const NOT_CHECKED_YET = 'The model server has not answered yet';
  * message.
  */
 const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
-const POLL_MS = 1_000;
-export const SILENT_MS = 10_000;
+const POLL_INTERVAL_MS = 1_000;
+export const SILENT_AFTER_MS = 10_000;

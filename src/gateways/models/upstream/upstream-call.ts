@@ -1,5 +1,5 @@
 import type { ClientRequest, IncomingMessage } from 'node:http';
-import { RpcError, relayRefusal } from '../../../base/errors/rpc-error.ts';
+import { createRelayRefusal, RpcError } from '../../../base/errors/rpc-error.ts';
 import { Deferred } from '../../../base/util/wait.ts';
 import { DONE } from '../../../rpc/streams/iteration.ts';
 import { badGateway } from '../relay/openai-error.ts';
@@ -33,14 +33,14 @@ export interface UpstreamCallOptions {
  */
 export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   readonly #options: UpstreamCallOptions;
-  readonly #queue: ResponsePart[] = [];
+  readonly #queuedParts: ResponsePart[] = [];
   #request: ClientRequest | undefined;
   #response: IncomingMessage | undefined;
   /** The response's status and headers, until they have been yielded with the first bytes. */
   #head: ResponseHead | undefined;
   #queuedBytes = 0;
   #pendingNext: Deferred<IteratorResult<ResponsePart>> | undefined;
-  #end: { readonly error: RpcError | undefined } | undefined;
+  #outcome: { readonly error: RpcError | undefined } | undefined;
 
   /** `send` starts the request. */
   constructor(send: () => ClientRequest, options: UpstreamCallOptions) {
@@ -55,23 +55,23 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   }
 
   get isEnded(): boolean {
-    return this.#end !== undefined;
+    return this.#outcome !== undefined;
   }
 
   next(): Promise<IteratorResult<ResponsePart>> {
-    const value = this.#queue.shift();
+    const value = this.#queuedParts.shift();
     if (value !== undefined) {
       this.#queuedBytes -= value.bytes.length;
-      if (this.#queue.length === 0) this.#response?.resume();
+      if (this.#queuedParts.length === 0) this.#response?.resume();
       return Promise.resolve({ done: false, value });
     }
-    if (this.#end) return this.#end.error ? Promise.reject(this.#end.error) : Promise.resolve(DONE);
+    if (this.#outcome) return this.#outcome.error ? Promise.reject(this.#outcome.error) : Promise.resolve(DONE);
     this.#pendingNext = new Deferred();
     return this.#pendingNext.promise;
   }
 
   async return(): Promise<IteratorResult<ResponsePart>> {
-    if (this.#end === undefined) this.cancel(ABANDONED_ERROR);
+    if (this.#outcome === undefined) this.cancel(ABANDONED_ERROR);
     return DONE;
   }
 
@@ -84,7 +84,7 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
    * tells the server to stop generating.
    */
   cancel(error: RpcError): void {
-    if (this.#end) return;
+    if (this.#outcome) return;
     this.#finish(error);
     this.#request?.destroy();
   }
@@ -93,7 +93,7 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     this.#options.onActivity();
     this.#response = response.on('error', this.#onError);
     if (response.statusCode === 503 && this.#options.refuses503)
-      return this.cancel(relayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
+      return this.cancel(createRelayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
     this.#head = { status: response.statusCode as number, headers: this.#options.headersOf(response) };
     if (this.#options.sendsHeadEarly && /^text\/event-stream/iu.test(response.headers['content-type'] ?? ''))
       this.#onData(NO_BYTES);
@@ -104,14 +104,14 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   };
 
   readonly #onData = (bytes: Uint8Array): void => {
-    if (this.#end) return;
+    if (this.#outcome) return;
     const value = { head: this.#head, bytes };
-    const waiting = this.#pendingNext;
+    const pendingNext = this.#pendingNext;
     this.#head = undefined;
     this.#pendingNext = undefined;
     this.#options.onActivity();
-    if (waiting) return waiting.resolve({ done: false, value });
-    this.#queue.push(value);
+    if (pendingNext) return pendingNext.resolve({ done: false, value });
+    this.#queuedParts.push(value);
     this.#queuedBytes += bytes.length;
     if (this.#queuedBytes > MAX_QUEUED_BYTES) this.#response?.pause();
   };
@@ -124,8 +124,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   };
 
   #finish(error: RpcError | undefined): void {
-    if (this.#end) return;
-    this.#end = { error };
+    if (this.#outcome) return;
+    this.#outcome = { error };
     if (error) this.#pendingNext?.reject(error);
     else this.#pendingNext?.resolve(DONE);
     this.#pendingNext = undefined;
@@ -139,7 +139,7 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
  */
 function toRelayError({ code = 'unknown', syscall }: NodeJS.ErrnoException): RpcError {
   if (code === 'ECONNREFUSED' || syscall === 'connect' || syscall === 'getaddrinfo')
-    return relayRefusal(`The model server cannot be reached (${code})`, {
+    return createRelayRefusal(`The model server cannot be reached (${code})`, {
       retryAfterMs: RETRY_AFTER_MS,
       cause: UNREACHABLE,
     });

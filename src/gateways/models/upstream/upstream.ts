@@ -38,11 +38,11 @@ export class Upstream {
     if (apiKey !== undefined && !isKey(apiKey)) throw invalidSecret('apiKey', 'one word of ASCII characters');
     this.#url = new URL(url);
     const { username, password, protocol, pathname, origin } = this.#url;
-    const login =
+    const urlCredentials =
       username || password
         ? Buffer.from(`${decodeEscapes(username)}:${decodeEscapes(password)}`).toString('base64')
         : undefined;
-    this.#authorization = apiKey === undefined ? login && `Basic ${login}` : `Bearer ${apiKey}`;
+    this.#authorization = apiKey === undefined ? urlCredentials && `Basic ${urlCredentials}` : `Bearer ${apiKey}`;
     // A trailing `/v1` is removed, because users often give the base URL that they use for OpenAI
     // clients.
     this.#basePath = pathname.replace(/(?:\/v1)?\/*$/u, '');
@@ -58,10 +58,11 @@ export class Upstream {
    */
   nameOn(ownHost: string | undefined): string {
     const { hostname, port, protocol } = this.#url;
-    const isLocal = LOCAL_HOST.test(hostname);
-    const number = Number(port || (protocol === 'https:' ? 443 : 80));
+    const isLocal = LOCAL_HOST_PATTERN.test(hostname);
+    const portNumber = Number(port || (protocol === 'https:' ? 443 : 80));
     return (
-      (isLocal && ownHost !== undefined ? formatAddress(ownHost, number) : `${hostname}:${number}`) + this.#basePath
+      (isLocal && ownHost !== undefined ? formatAddress(ownHost, portNumber) : `${hostname}:${portNumber}`) +
+      this.#basePath
     );
   }
 
@@ -77,12 +78,15 @@ export class Upstream {
    * follows the redirect through the gateway. Other locations are returned unchanged.
    */
   publicLocation(location: string): string {
-    const own = this.#url;
+    const upstreamUrl = this.#url;
     const url =
-      /^(?:https?:)?\//iu.test(location) && URL.canParse(location, own.href) ? new URL(location, own) : undefined;
-    const isOwn =
-      url?.port === own.port && (url.hostname === own.hostname || (LOCAL_HOST.test(url.hostname) && own.port !== ''));
-    if (url === undefined || !isOwn) return location;
+      /^(?:https?:)?\//iu.test(location) && URL.canParse(location, upstreamUrl.href)
+        ? new URL(location, upstreamUrl)
+        : undefined;
+    const isUpstreamUrl =
+      url?.port === upstreamUrl.port &&
+      (url.hostname === upstreamUrl.hostname || (LOCAL_HOST_PATTERN.test(url.hostname) && upstreamUrl.port !== ''));
+    if (url === undefined || !isUpstreamUrl) return location;
     const path = url.pathname.startsWith(`${this.#basePath}/`)
       ? url.pathname.slice(this.#basePath.length)
       : url.pathname;
@@ -134,5 +138,5 @@ export class Upstream {
   }
 }
 
-const LOCAL_HOST = /^(?:localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0)$/u;
+const LOCAL_HOST_PATTERN = /^(?:localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0)$/u;
 const GET_TIMEOUT_MS = 5_000;

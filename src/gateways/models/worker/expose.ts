@@ -2,7 +2,7 @@ import type { Logger } from '../../../base/interfaces/environment.ts';
 import { onAbort } from '../../../base/util/abort.ts';
 import { parseAddress } from '../../../base/util/address.ts';
 import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
-import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
+import { MODEL_SERVICE, MODEL_TAG_PREFIX, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
 import type { Tags } from '../../../cluster/swim/node-info.ts';
 import { type ClusterNode, joinCluster } from '../../../node/join-cluster.ts';
 import { abortError } from '../../../rpc/client/outgoing-call.ts';
@@ -16,7 +16,7 @@ import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
 import { Offers } from '../relay/offers.ts';
 import { type RelayedRequest, relayMethod, relayService, slotlessMethod, VERBATIM_KEY } from '../relay/relay-method.ts';
 import { ModelServer } from '../upstream/model-server.ts';
-import { namesText, SILENT, warnOfRefusedKey } from '../upstream/server-log.ts';
+import { namesText, SILENT_SERVER_MESSAGE, warnOfRefusedKey } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
@@ -82,16 +82,17 @@ export async function exposeServer(
   url: string | URL,
   options: AllowUndefined<ExposeOptions> = {},
 ): Promise<ClusterNode> {
-  const join = nodeOptions(options, OWN_OPTIONS);
+  const joinOptions = nodeOptions(options, EXPOSE_OPTION_NAMES);
   const { capacity } = options;
   const server = new ModelServer(url, options);
-  const handle = (request: RelayedRequest, context: CallContext): UpstreamCall => relay(server, request, context);
-  const service = relayService(handle);
+  const handleRequest = (request: RelayedRequest, context: CallContext): UpstreamCall =>
+    relay(server, request, context);
+  const service = relayService(handleRequest);
   const node = await joinCluster({
-    ...join,
+    ...joinOptions,
     initialHealth: 'NOT_SERVING',
-    tags: { ...server.fixedTags, ...join.tags },
-    services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(join.services ?? [])],
+    tags: { ...server.fixedTags, ...joinOptions.tags },
+    services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(joinOptions.services ?? [])],
   });
   node.server.registerMethod({
     kind: 'unary',
@@ -99,14 +100,14 @@ export async function exposeServer(
     handle: (request) => server.list(request),
     isAlwaysTaken: true,
   });
-  node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle });
+  node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: handleRequest });
   node.server.registerMethod({
     kind: 'unary',
     method: ollamaStatusMethod,
     handle: (path) => server.ollamaStatus(path),
     isAlwaysTaken: true,
   });
-  if (join.initialHealth !== undefined)
+  if (joinOptions.initialHealth !== undefined)
     warnOnce(
       node.server.runtime.logger,
       'the option initialHealth has no effect in exposeServer, which asks the server: leave it out',
@@ -136,12 +137,12 @@ function relay(server: ModelServer, request: RelayedRequest, context: CallContex
 
 /** Keeps the node's health, tags and capacity in sync with the state of its model server. */
 function mirrorServerState(server: ModelServer, { cluster, server: rpcServer }: ClusterNode, logger: Logger): void {
-  const local = cluster.node(cluster.localNodeId());
-  const { host, port } = parseAddress(local?.address ?? '') ?? {};
+  const localNode = cluster.node(cluster.localNodeId());
+  const { host, port } = parseAddress(localNode?.address ?? '') ?? {};
   // If the node advertises a different port from the one it listens on, that port is added to the
   // name. Servers behind tunnels to the same machine differ only in this forwarded port.
   const name = server.upstream.nameOn(host) + (port === parseAddress(rpcServer.address ?? '')?.port ? '' : `@${port}`);
-  let before: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
+  let lastPublished: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
   cluster.setTag(SERVER_TAG, name);
   const onChange = (state: ServerState, all: Tags): void => {
     const { fault, slots } = state;
@@ -149,19 +150,20 @@ function mirrorServerState(server: ModelServer, { cluster, server: rpcServer }: 
     // the model's tag. So a server that cannot handle chats announces its models only through
     // `listMethod`, and not in tags.
     const tags = server.hasOnlyOtherRoutes
-      ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG)))
+      ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG_PREFIX)))
       : all;
-    for (const key of Object.keys(before.tags)) if (!(key in tags)) cluster.removeTag(key);
+    for (const key of Object.keys(lastPublished.tags)) if (!(key in tags)) cluster.removeTag(key);
     cluster.updateTags(tags);
-    if (slots !== undefined && slots !== before.state?.slots) rpcServer.setCapacity(MODEL_SERVICE, slots);
+    if (slots !== undefined && slots !== lastPublished.state?.slots) rpcServer.setCapacity(MODEL_SERVICE, slots);
     rpcServer.health.set('', fault === undefined ? 'SERVING' : 'NOT_SERVING');
-    logChange(state, before.state, { server: name, logger });
-    before = { state, tags };
+    logChange(state, lastPublished.state, { server: name, logger });
+    lastPublished = { state, tags };
   };
   const { clock } = rpcServer.runtime;
-  const throttled = new ThrottledLog({ clock, logger });
-  const onKeyRefused = (status: number): void => warnOfRefusedKey(throttled, { server: name, node: undefined }, status);
-  void server.watch(clock, { ...local?.tags, [SERVER_TAG]: name }, { onChange, onKeyRefused });
+  const throttledLog = new ThrottledLog({ clock, logger });
+  const onKeyRefused = (status: number): void =>
+    warnOfRefusedKey(throttledLog, { server: name, node: undefined }, status);
+  void server.watch(clock, { ...localNode?.tags, [SERVER_TAG]: name }, { onChange, onKeyRefused });
 }
 
 /**
@@ -176,7 +178,7 @@ function logChange(
   const { fault, isSilent, models, listed } = state;
   const hasSameNames = String(listed?.map(({ name }) => name)) === String(before?.listed?.map(({ name }) => name));
   const wasReady = before !== undefined && before.fault === undefined && !before.isSilent;
-  if (isSilent && !before?.isSilent) logger.warn(`the server ${SILENT}`, { server });
+  if (isSilent && !before?.isSilent) logger.warn(`the server ${SILENT_SERVER_MESSAGE}`, { server });
   else if (fault !== undefined && fault !== before?.fault)
     logger.warn('the server gets no requests until it is ready', { server, reason: fault });
   else if (fault === undefined && !isSilent && !(wasReady && hasSameNames))
@@ -191,16 +193,20 @@ function logChange(
 function warnOfUnlisted({ models, listed }: ServerState, server: string, logger: Logger): void {
   if (listed === undefined) return;
   const offers = new Offers(listed);
-  const unlisted = models.map(({ ownName }) => ownName).filter((name) => offers.find(name) === undefined);
-  if (unlisted.length === 0) return;
-  const fields = { server, model: namesText(unlisted), listed: namesText(listed.map(({ name }) => name)) ?? 'none' };
+  const unlistedModels = models.map(({ ownName }) => ownName).filter((name) => offers.find(name) === undefined);
+  if (unlistedModels.length === 0) return;
+  const logFields = {
+    server,
+    model: namesText(unlistedModels),
+    listed: namesText(listed.map(({ name }) => name)) ?? 'none',
+  };
   logger.warn(
     'the server does not list this model: check its name, or rename a listed one with --model PUBLIC=OWN',
-    fields,
+    logFields,
   );
 }
 
-const OWN_OPTIONS: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {
+const EXPOSE_OPTION_NAMES: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {
   health: true,
   capacity: true,
   fallback: true,

@@ -81,14 +81,14 @@ export function modelService(generate: Generate): ServiceRegistration {
 /** Formats the output of a generator as a chat completion of OpenAI's API. */
 class GeneratedReply {
   readonly #request: ChatRequest;
-  readonly #source: ReturnType<Generate>;
+  readonly #generator: ReturnType<Generate>;
   readonly #idFields: JsonObject;
-  #tokens = 0;
+  #tokenCount = 0;
   #result: ChatEnd = {};
 
   constructor(request: ChatRequest, source: ReturnType<Generate>) {
     this.#request = request;
-    this.#source = source;
+    this.#generator = source;
     this.#idFields = {
       id: `chatcmpl-${randomUUID()}`,
       created: Math.floor(systemClock.wallNow() / 1_000),
@@ -101,26 +101,29 @@ class GeneratedReply {
    * before that point can still be reported with an HTTP error status.
    */
   async *asEvents(): AsyncGenerator<ResponsePart, void> {
-    let head: ResponseHead | undefined = EVENTS;
-    const event = (rest: JsonObject): string =>
+    let head: ResponseHead | undefined = EVENT_STREAM_HEAD;
+    const formatEvent = (rest: JsonObject): string =>
       `data: ${JSON.stringify({ ...this.#idFields, object: 'chat.completion.chunk', ...rest })}\n\n`;
-    const choice = (delta: JsonObject, reason: string | null): string =>
-      event({ choices: [{ index: 0, delta: head ? { role: 'assistant', ...delta } : delta, finish_reason: reason }] });
-    for await (const content of this.#texts()) {
-      yield { head, bytes: Buffer.from(choice({ content }, null)) };
+    const formatChoiceEvent = (delta: JsonObject, reason: string | null): string =>
+      formatEvent({
+        choices: [{ index: 0, delta: head ? { role: 'assistant', ...delta } : delta, finish_reason: reason }],
+      });
+    for await (const content of this.#textPieces()) {
+      yield { head, bytes: Buffer.from(formatChoiceEvent({ content }, null)) };
       head = undefined;
     }
     const { stream_options: options } = this.#request.body;
-    const usage = isObject(options) && options.include_usage ? event({ choices: [], usage: this.#usage() }) : '';
-    yield { head, bytes: Buffer.from(choice({}, this.#finishReason()) + usage + DONE) };
+    const usageEvent =
+      isObject(options) && options.include_usage ? formatEvent({ choices: [], usage: this.#usage() }) : '';
+    yield { head, bytes: Buffer.from(formatChoiceEvent({}, this.#finishReason()) + usageEvent + DONE) };
   }
 
   async *asJson(): AsyncGenerator<ResponsePart, void> {
     let content = '';
-    for await (const text of this.#texts()) content += text;
+    for await (const textPiece of this.#textPieces()) content += textPiece;
     const choices = [{ index: 0, message: { role: 'assistant', content }, finish_reason: this.#finishReason() }];
     yield {
-      head: JSON_BODY,
+      head: JSON_RESPONSE_HEAD,
       bytes: Buffer.from(
         JSON.stringify({ ...this.#idFields, object: 'chat.completion', choices, usage: this.#usage() }),
       ),
@@ -132,27 +135,32 @@ class GeneratedReply {
    * advanced once more, so that a generator which respects the limit can finish and return its
    * `promptTokens`.
    */
-  async *#texts(): AsyncGenerator<string, void> {
-    for await (const text of this.#captureResult()) {
-      if (typeof text !== 'string') throw new TypeError(`A chat model must yield strings, and yielded ${typeof text}`);
-      if (this.#tokens === this.#request.maxTokens) return;
-      if (text === '') continue;
-      this.#tokens++;
-      yield text;
+  async *#textPieces(): AsyncGenerator<string, void> {
+    for await (const textPiece of this.#captureResult()) {
+      if (typeof textPiece !== 'string')
+        throw new TypeError(`A chat model must yield strings, and yielded ${typeof textPiece}`);
+      if (this.#tokenCount === this.#request.maxTokens) return;
+      if (textPiece === '') continue;
+      this.#tokenCount++;
+      yield textPiece;
     }
   }
 
   async *#captureResult(): AsyncGenerator<string, void> {
-    this.#result = (yield* this.#source) ?? {};
+    this.#result = (yield* this.#generator) ?? {};
   }
 
   #finishReason(): string {
-    return this.#result.finishReason ?? (this.#tokens === this.#request.maxTokens ? 'length' : 'stop');
+    return this.#result.finishReason ?? (this.#tokenCount === this.#request.maxTokens ? 'length' : 'stop');
   }
 
   #usage(): JsonObject {
     const { promptTokens = 0 } = this.#result;
-    return { prompt_tokens: promptTokens, completion_tokens: this.#tokens, total_tokens: promptTokens + this.#tokens };
+    return {
+      prompt_tokens: promptTokens,
+      completion_tokens: this.#tokenCount,
+      total_tokens: promptTokens + this.#tokenCount,
+    };
   }
 }
 
@@ -171,10 +179,10 @@ function toChatRequest({ target, body: bytes }: RelayedRequest): ChatRequest {
     throw invalidArgument('temperature', 'a number', temperature);
   if ((n ?? 1) !== 1) throw invalidArgument('n', '1 for this model', n);
   const messages = body.messages.map(toMessage);
-  const answered =
+  const replyPrefix =
     body.continue_final_message === true && messages.at(-1)?.role === 'assistant' ? messages.pop()?.content : undefined;
   const settings = { maxTokens: maxTokens as number | undefined, temperature: temperature ?? undefined };
-  return { model: String(body.model), messages, answered: answered ?? '', ...settings, body };
+  return { model: String(body.model), messages, answered: replyPrefix ?? '', ...settings, body };
 }
 
 function toMessage(message: unknown, index: number): ChatMessage {
@@ -184,11 +192,11 @@ function toMessage(message: unknown, index: number): ChatMessage {
       'INVALID_ARGUMENT',
       `messages[${index}] needs a "role", and a "content" that is a text or a list of parts`,
     );
-  const texts = Array.isArray(content)
+  const textParts = Array.isArray(content)
     ? content.map((part) => (typeof part?.text === 'string' ? part.text : ''))
     : [content ?? ''];
-  return { role, content: texts.join('') };
+  return { role, content: textParts.join('') };
 }
 
-const EVENTS: ResponseHead = { status: 200, headers: [['content-type', 'text/event-stream']] };
-const JSON_BODY: ResponseHead = { status: 200, headers: [['content-type', 'application/json']] };
+const EVENT_STREAM_HEAD: ResponseHead = { status: 200, headers: [['content-type', 'text/event-stream']] };
+const JSON_RESPONSE_HEAD: ResponseHead = { status: 200, headers: [['content-type', 'application/json']] };

@@ -1,7 +1,7 @@
 import { expectText } from '../../../base/errors/expect.ts';
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
-import { CONTINUES_TAG, MODEL_TAG } from '../../../cluster/admin/model-tags.ts';
+import { CONTINUES_TEXT_TAG, MODEL_TAG_PREFIX } from '../../../cluster/admin/model-tags.ts';
 import { type ClusterNode, joinCluster } from '../../../node/join-cluster.ts';
 import type { ServiceRegistration } from '../../../rpc/service.ts';
 import { threaded } from '../../../rpc/threads/threaded.ts';
@@ -41,13 +41,13 @@ export interface ServeModelOptions extends ModelNodeOptions {
  * await serveModel({ seeds: ['10.0.0.1:4001'], name: 'smol', module: new URL('./model.js', import.meta.url) });
  */
 export async function serveModel(options: AllowUndefined<ServeModelOptions>): Promise<ClusterNode> {
-  const join = nodeOptions(options, OWN_OPTIONS);
+  const joinOptions = nodeOptions(options, SERVE_OPTION_NAMES);
   const { name, threads = 1, capacity = threads } = options;
   expectText('name', name);
   const node = await joinCluster({
-    ...join,
-    tags: { role: 'worker', [MODEL_TAG + name]: '', [CONTINUES_TAG]: '', ...join.tags },
-    services: [{ ...serviceOf(options as ServeModelOptions), capacity }, ...(join.services ?? [])],
+    ...joinOptions,
+    tags: { role: 'worker', [MODEL_TAG_PREFIX + name]: '', [CONTINUES_TEXT_TAG]: '', ...joinOptions.tags },
+    services: [{ ...serviceOf(options as ServeModelOptions), capacity }, ...(joinOptions.services ?? [])],
   });
   node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: refuseRoute });
   node.cluster.setTag(SLOTLESS_TAG, '');
@@ -75,7 +75,7 @@ function serviceOf({ generate, module, threads }: ServeModelOptions): ServiceReg
   throw new RpcError('INVALID_ARGUMENT', 'A model needs either generate, or a module that runs in threads');
 }
 
-const OWN_OPTIONS: Readonly<Record<Exclude<keyof ServeModelOptions, keyof ModelNodeOptions>, true>> = {
+const SERVE_OPTION_NAMES: Readonly<Record<Exclude<keyof ServeModelOptions, keyof ModelNodeOptions>, true>> = {
   name: true,
   generate: true,
   module: true,

@@ -33,15 +33,15 @@ import { ValueWriter } from './value-writer.ts';
 export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescriptor<unknown, unknown> {
   if (layout === undefined) return { ...method, request: bytesCodec as Codec<unknown>, response: bytesCodec };
   const types = layoutTypes(layout);
-  const codec = (text: string | undefined, root: string): Codec<unknown> =>
+  const createCodec = (text: string | undefined, root: string): Codec<unknown> =>
     text === undefined
       ? (emptyCodec as Codec<unknown>)
       : new DynamicCodec(readLayoutType(text), types, [method.name, root]);
   return {
     ...method,
-    request: codec(layout.request, 'request'),
-    response: codec(layout.response, 'response'),
-    ...(layout.error === undefined ? {} : { error: codec(layout.error, 'error') }),
+    request: createCodec(layout.request, 'request'),
+    response: createCodec(layout.response, 'response'),
+    ...(layout.error === undefined ? {} : { error: createCodec(layout.error, 'error') }),
     schema: layout,
   };
 }
@@ -53,7 +53,7 @@ export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): LayoutTyp
 
 class DynamicCodec implements Codec<unknown> {
   readonly #type: LayoutType;
-  readonly #resolve: (type: LayoutType) => ResolvedType;
+  readonly #resolveType: (type: LayoutType) => ResolvedType;
   /**
    * The name of the method and of the message part (`request`, `response` or `error`), for error
    * messages.
@@ -62,13 +62,13 @@ class DynamicCodec implements Codec<unknown> {
 
   constructor(type: LayoutType, types: LayoutTypes, errorLocation: readonly [string, string]) {
     this.#type = type;
-    this.#resolve = createResolver(types);
+    this.#resolveType = createResolver(types);
     this.#errorLocation = errorLocation;
   }
 
   encode(value: unknown, writer: ByteWriter): void {
     try {
-      new ValueWriter(writer, this.#resolve).writeMessage(this.#type, value);
+      new ValueWriter(writer, this.#resolveType).writeMessage(this.#type, value);
     } catch (error) {
       throw toEncodeError(...this.#errorLocation, error);
     }
@@ -76,7 +76,7 @@ class DynamicCodec implements Codec<unknown> {
 
   decode(reader: ByteReader): unknown {
     try {
-      return new ValueReader(reader, this.#resolve).readMessage(this.#type);
+      return new ValueReader(reader, this.#resolveType).readMessage(this.#type);
     } catch (error) {
       throw toDecodeError(...this.#errorLocation, error);
     }
@@ -86,9 +86,9 @@ class DynamicCodec implements Codec<unknown> {
 /** Returns a function that resolves a type reference by looking it up in `types`. */
 export function createResolver(types: LayoutTypes): (type: LayoutType) => ResolvedType {
   return (type) => {
-    const found = resolveReference(type, types);
-    if (found === undefined) throw new MalformedBytesError(`the layout has no ${layoutText(type)}`);
-    return found;
+    const resolvedType = resolveReference(type, types);
+    if (resolvedType === undefined) throw new MalformedBytesError(`the layout has no ${layoutText(type)}`);
+    return resolvedType;
   };
 }
 

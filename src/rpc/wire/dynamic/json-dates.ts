@@ -7,18 +7,18 @@
 export function dateJson(date: Date): string {
   const year = date.getUTCFullYear();
   if (!(year >= 1970 && year <= 9999)) return date.toISOString();
-  const ms = (date.getTime() % 86_400_000) | 0;
-  const [month, day, hour] = [date.getUTCMonth() + 1, date.getUTCDate(), Math.floor(ms / 3_600_000)];
+  const msOfDay = (date.getTime() % 86_400_000) | 0;
+  const [month, day, hour] = [date.getUTCMonth() + 1, date.getUTCDate(), Math.floor(msOfDay / 3_600_000)];
   // biome-ignore format: one line for each part
   return String.fromCharCode(
-    digit(year, 1_000), digit(year, 100), digit(year, 10), digit(year, 1), 0x2d,
-    digit(month, 10), digit(month, 1), 0x2d, digit(day, 10), digit(day, 1), 0x54,
-    digit(hour, 10), digit(hour, 1), 0x3a, digit(ms % 3_600_000, 600_000), digit(ms, 60_000), 0x3a,
-    digit(ms % 60_000, 10_000), digit(ms, 1_000), 0x2e, digit(ms, 100), digit(ms, 10), digit(ms, 1), 0x5a,
+    digitCharCode(year, 1_000), digitCharCode(year, 100), digitCharCode(year, 10), digitCharCode(year, 1), 0x2d,
+    digitCharCode(month, 10), digitCharCode(month, 1), 0x2d, digitCharCode(day, 10), digitCharCode(day, 1), 0x54,
+    digitCharCode(hour, 10), digitCharCode(hour, 1), 0x3a, digitCharCode(msOfDay % 3_600_000, 600_000), digitCharCode(msOfDay, 60_000), 0x3a,
+    digitCharCode(msOfDay % 60_000, 10_000), digitCharCode(msOfDay, 1_000), 0x2e, digitCharCode(msOfDay, 100), digitCharCode(msOfDay, 10), digitCharCode(msOfDay, 1), 0x5a,
   );
 }
 
-function digit(value: number, unit: number): number {
+function digitCharCode(value: number, unit: number): number {
   return 0x30 + (((value / unit) | 0) % 10);
 }
 
@@ -33,7 +33,7 @@ export function toDate(value: unknown): unknown {
  * and turns 31 February into 3 March.
  */
 function isIsoDate(text: string): boolean {
-  if (!ISO_DATE.test(text)) return false;
+  if (!ISO_DATE_PATTERN.test(text)) return false;
   const yearEnd = text.indexOf('-', 1);
   const day = Number(text.slice(yearEnd + 4, yearEnd + 6));
   return day <= 28 || day <= daysInMonth(Number(text.slice(0, yearEnd)), Number(text.slice(yearEnd + 1, yearEnd + 3)));
@@ -44,7 +44,10 @@ function daysInMonth(year: number, month: number): number {
   return month === 4 || month === 6 || month === 9 || month === 11 ? 30 : 31;
 }
 
-const DAY = /(?!-0{6})(?:[+-]\d{6}|\d{4})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])/u;
-const TIME = /(?:[01]\d|2[0-3]):[0-5]\d(?::[0-5]\d(?:\.\d{1,9})?)?/u;
-const ZONE = /[Zz]|[+-](?:[01]\d|2[0-3]):?[0-5]\d/u;
-const ISO_DATE = new RegExp(`^${DAY.source}(?:[Tt]${TIME.source}(?:${ZONE.source}))?$`, 'u');
+const DATE_PATTERN = /(?!-0{6})(?:[+-]\d{6}|\d{4})-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])/u;
+const TIME_PATTERN = /(?:[01]\d|2[0-3]):[0-5]\d(?::[0-5]\d(?:\.\d{1,9})?)?/u;
+const TIME_ZONE_PATTERN = /[Zz]|[+-](?:[01]\d|2[0-3]):?[0-5]\d/u;
+const ISO_DATE_PATTERN = new RegExp(
+  `^${DATE_PATTERN.source}(?:[Tt]${TIME_PATTERN.source}(?:${TIME_ZONE_PATTERN.source}))?$`,
+  'u',
+);

@@ -77,7 +77,7 @@ export function parseScalar(name: string, json: unknown): unknown {
  * converted.
  */
 export function tryParseScalar(name: string, json: unknown): unknown {
-  const value = name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : toBigint(json, MAX_DIGITS);
+  const value = name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : toBigint(json, MAX_BIGINT_DIGITS);
   return Object.is(value, json) ? undefined : value;
 }
 
@@ -100,7 +100,7 @@ export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
  */
 export function reviveScalar(name: string, json: unknown): unknown {
   if (isTypedArrayName(name)) return toTypedArray(json, name);
-  if (name === 'bigint' || name === 'int64' || name === 'uint64') return toBigint(json, MAX_DIGITS);
+  if (name === 'bigint' || name === 'int64' || name === 'uint64') return toBigint(json, MAX_BIGINT_DIGITS);
   if (name === 'number' || name === 'float32') return toNumber(json);
   return name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : json;
 }
@@ -120,21 +120,21 @@ function scalarOf(name: string): JsonScalar {
   throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${name}`);
 }
 
-function signed(bits: number): JsonScalar {
-  const max = 2 ** (bits - 1) - 1;
+function signedScalar(bits: number): JsonScalar {
+  const maxValue = 2 ** (bits - 1) - 1;
   return {
-    expected: `an integer from ${-max - 1} to ${max}`,
-    write: (writer, value) => writeSigned(writer, value, max),
-    read: (reader) => readSigned(reader, max),
+    expected: `an integer from ${-maxValue - 1} to ${maxValue}`,
+    write: (writer, value) => writeSigned(writer, value, maxValue),
+    read: (reader) => readSigned(reader, maxValue),
   };
 }
 
-function unsigned(bits: number): JsonScalar {
-  const max = 2 ** bits - 1;
+function unsignedScalar(bits: number): JsonScalar {
+  const maxValue = 2 ** bits - 1;
   return {
-    expected: `an integer from 0 to ${max}`,
-    write: (writer, value) => writeUnsigned(writer, value, max),
-    read: (reader) => readUnsigned(reader, max),
+    expected: `an integer from 0 to ${maxValue}`,
+    write: (writer, value) => writeUnsigned(writer, value, maxValue),
+    read: (reader) => readUnsigned(reader, maxValue),
   };
 }
 
@@ -153,13 +153,13 @@ function typedArrayScalar(name: TypedArrayName): JsonScalar {
  */
 function toTypedArray(value: unknown, name: TypedArrayName): unknown {
   if (!Array.isArray(value)) return value;
-  const isBig = name.startsWith('Big');
-  const items = value.map((item) => (isBig ? toBigint(item, MAX_INT64_DIGITS) : toNumber(item)));
-  if (items.some((item) => typeof item !== (isBig ? 'bigint' : 'number'))) return value;
-  const array = (globalThis[name] as Float32ArrayConstructor).from(items as number[]);
+  const isBigintArray = name.startsWith('Big');
+  const items = value.map((item) => (isBigintArray ? toBigint(item, MAX_INT64_DIGITS) : toNumber(item)));
+  if (items.some((item) => typeof item !== (isBigintArray ? 'bigint' : 'number'))) return value;
+  const typedArray = (globalThis[name] as Float32ArrayConstructor).from(items as number[]);
   const isPreserved = (item: number, index: number): boolean =>
     name.startsWith('Float') ? Number.isFinite(item) === Number.isFinite(items[index]) : item === items[index];
-  return array.every(isPreserved) ? array : value;
+  return typedArray.every(isPreserved) ? typedArray : value;
 }
 
 function toNumber(value: unknown): unknown {
@@ -179,7 +179,7 @@ function toBytes(value: unknown): unknown {
  * a trailing character that does not complete a byte.
  */
 function isBase64(text: string): boolean {
-  return (text.endsWith('=') ? text.length % 4 === 0 : text.length % 4 !== 1) && BASE64.test(text);
+  return (text.endsWith('=') ? text.length % 4 === 0 : text.length % 4 !== 1) && BASE64_PATTERN.test(text);
 }
 
 function toBigint(value: unknown, maxDigits: number): unknown {
@@ -215,8 +215,8 @@ function objectJson(value: object): unknown {
   if (isSetObject(value) || ArrayBuffer.isView(value)) return Array.from(value as Iterable<unknown>, toJson);
   if (!isMapObject(value)) return dateJson(value as Date);
   const entries = [...value].map(([key, item]) => [key, toJson(item)] as const);
-  const isObject = entries.every((entry): entry is readonly [string, unknown] => typeof entry[0] === 'string');
-  return isObject ? toObject(entries) : entries.map(([key, item]) => [toJson(key), item]);
+  const hasOnlyStringKeys = entries.every((entry): entry is readonly [string, unknown] => typeof entry[0] === 'string');
+  return hasOnlyStringKeys ? toObject(entries) : entries.map(([key, item]) => [toJson(key), item]);
 }
 
 /**
@@ -239,9 +239,9 @@ function recordJson(record: Record<string, unknown>): unknown {
   return json;
 }
 
-const BASE64 = /^[A-Za-z0-9+/_-]*={0,2}$/u;
+const BASE64_PATTERN = /^[A-Za-z0-9+/_-]*={0,2}$/u;
 
-const SCALARS: Readonly<Record<string, JsonScalar>> = {
+const JSON_SCALARS: Readonly<Record<string, JsonScalar>> = {
   string: { expected: 'a string', write: writeText, read: readText },
   number: {
     expected: 'a number',
@@ -261,7 +261,7 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
   },
   bigint: {
     expected: 'an integer, as text if it is long',
-    write: (writer, value) => writeBigint(writer, toBigint(value, MAX_DIGITS)),
+    write: (writer, value) => writeBigint(writer, toBigint(value, MAX_BIGINT_DIGITS)),
     read: (reader) => String(readBigint(reader)),
   },
   null: {
@@ -273,12 +273,12 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
     },
     read: readNull,
   },
-  int8: signed(8),
-  int16: signed(16),
-  int32: signed(32),
-  uint8: unsigned(8),
-  uint16: unsigned(16),
-  uint32: unsigned(32),
+  int8: signedScalar(8),
+  int16: signedScalar(16),
+  int32: signedScalar(32),
+  uint8: unsignedScalar(8),
+  uint16: unsignedScalar(16),
+  uint32: unsignedScalar(32),
   float32: {
     expected: 'a number in the range of float32',
     write: (writer, value) => writeFloat32(writer, toNumber(value)),
@@ -311,9 +311,9 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
  * The most decimal digits that an encodable bigint can have. Longer strings are not parsed, because
  * parsing millions of digits would block the event loop.
  */
-const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
+const MAX_BIGINT_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
 
 /** The most digits accepted for a 64-bit integer, which allows for leading zeros. */
 const MAX_INT64_DIGITS = 40;
 
-const SCALARS_BY_NAME = new Map(Object.entries(SCALARS));
+const SCALARS_BY_NAME = new Map(Object.entries(JSON_SCALARS));

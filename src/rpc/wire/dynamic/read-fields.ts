@@ -43,7 +43,7 @@ export function readFields(fields: Iterable<Field>, layout: MethodLayout): Reado
 export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
   const { root, types } = parsedLayout(layout);
   const { request, parents } = toRequest(bracketsToDots(query, root, types), root, types);
-  fillAbsent(request, root, { types, parents, isForm: false, enclosingTypes: [] });
+  fillAbsentFields(request, root, { types, parents, isForm: false, enclosingTypes: [] });
   return request;
 }
 
@@ -58,15 +58,16 @@ export function readForm(
   layout: MethodLayout,
 ): Readonly<Record<string, unknown>> {
   const { root, types } = parsedLayout(layout);
-  const fields = bracketsToDots(query, root, types);
+  const queryFields = bracketsToDots(query, root, types);
   const formFields = bracketsToDots(form, root, types);
-  const given = groupByName([...fields, ...formFields]);
+  const valuesByName = groupByName([...queryFields, ...formFields]);
   for (const [name, value] of formFields) {
-    const type = withoutNull(fieldType(root, { types, given }, name.split('.', MAX_DEPTH)), types);
-    if (value !== '' || mayBeEmptyText(type)) fields.push([name, value === 'on' && isBoolean(type) ? 'true' : value]);
+    const type = withoutNull(fieldType(root, { types, given: valuesByName }, name.split('.', MAX_DEPTH)), types);
+    if (value !== '' || mayBeEmptyText(type))
+      queryFields.push([name, value === 'on' && isBoolean(type) ? 'true' : value]);
   }
-  const { request, parents } = toRequest(fields, root, types);
-  fillAbsent(request, root, { types, parents, isForm: true, enclosingTypes: [] });
+  const { request, parents } = toRequest(queryFields, root, types);
+  fillAbsentFields(request, root, { types, parents, isForm: true, enclosingTypes: [] });
   return request;
 }
 
@@ -85,22 +86,24 @@ export function readOneValue(
   if (
     hasFields ||
     !layout.request.startsWith('any(') ||
-    (isAny(type) && given !== undefined && typedText(given)?.includes('='))
+    (isAnyType(type) && given !== undefined && typedText(given)?.includes('='))
   )
     return undefined;
   return { value: given === undefined ? undefined : readValue(type, NO_TYPES, given) };
 }
 
 function bracketsToDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Field[] {
-  const resolved = resolveReference(root, types);
-  const parameters = resolved?.kind === 'struct' ? resolved.fields : [];
+  const resolvedRoot = resolveReference(root, types);
+  const parameters = resolvedRoot?.kind === 'struct' ? resolvedRoot.fields : [];
   return Array.from(fields, ([name, value]) => {
-    const [, first, dotted = '', keys = ''] = /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
-    const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
+    const [, parameterName, dotted = '', keys = ''] =
+      /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
+    const isBracketed =
+      parameters.some((one) => one.name === parameterName) && !parameters.some((one) => one.name === name);
     // Brackets that follow a dot are left as they are, because in `x.a[b]` the text `a[b]` may be
     // the key of a record.
     return [
-      isBracketed && !(dotted && keys) ? first + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name,
+      isBracketed && !(dotted && keys) ? parameterName + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name,
       value,
     ];
   });
@@ -130,17 +133,17 @@ interface FillContext {
  * Adds the required fields that HTTP clients omit, such as empty lists and unchecked checkboxes, at
  * every depth.
  */
-function fillAbsent(object: Record<string, unknown>, type: LayoutType, context: FillContext): void {
+function fillAbsentFields(object: Record<string, unknown>, type: LayoutType, context: FillContext): void {
   const { types, parents } = context;
-  const resolved = withoutNull(type, types);
-  const fields = fieldsFor(object, resolved, types);
+  const resolvedType = withoutNull(type, types);
+  const fields = fieldsFor(object, resolvedType, types);
   const entryType =
-    resolved?.kind === 'composite' && ['record', 'map', 'open'].includes(resolved.name)
-      ? resolved.parts.at(-1)
+    resolvedType?.kind === 'composite' && ['record', 'map', 'open'].includes(resolvedType.name)
+      ? resolvedType.parts.at(-1)
       : undefined;
   for (const [name, value] of Object.entries(object)) {
-    const inner = parents.has(value) ? (fields.find((one) => one.name === name)?.type ?? entryType) : undefined;
-    if (inner !== undefined) fillAbsent(value as Record<string, unknown>, inner, context);
+    const nestedType = parents.has(value) ? (fields.find((one) => one.name === name)?.type ?? entryType) : undefined;
+    if (nestedType !== undefined) fillAbsentFields(value as Record<string, unknown>, nestedType, context);
   }
   for (const field of fields) {
     const value = field.optional || Object.hasOwn(object, field.name) ? undefined : absentValue(field.type, context);
@@ -150,19 +153,19 @@ function fillAbsent(object: Record<string, unknown>, type: LayoutType, context: 
 
 function absentValue(type: LayoutType, context: FillContext): unknown {
   const { types, isForm, enclosingTypes } = context;
-  const resolved = resolveReference(type, types);
+  const resolvedType = resolveReference(type, types);
   const inputType =
-    isForm && resolved?.kind === 'composite' && resolved.name === 'nullable'
-      ? resolveReference(resolved.parts[0] as LayoutType, types)
-      : resolved;
+    isForm && resolvedType?.kind === 'composite' && resolvedType.name === 'nullable'
+      ? resolveReference(resolvedType.parts[0] as LayoutType, types)
+      : resolvedType;
   if (isAlwaysList(inputType, types)) return [];
   if (isForm && isBoolean(inputType)) return false;
   const isObject =
-    resolved?.kind === 'struct' ||
-    (resolved?.kind === 'composite' && (resolved.name === 'open' || resolved.name === 'record'));
-  if (!isObject || enclosingTypes.includes(resolved)) return undefined;
+    resolvedType?.kind === 'struct' ||
+    (resolvedType?.kind === 'composite' && (resolvedType.name === 'open' || resolvedType.name === 'record'));
+  if (!isObject || enclosingTypes.includes(resolvedType)) return undefined;
   const object = {};
-  fillAbsent(object, resolved, { ...context, enclosingTypes: [...enclosingTypes, resolved] });
+  fillAbsentFields(object, resolvedType, { ...context, enclosingTypes: [...enclosingTypes, resolvedType] });
   return isForm || Object.keys(object).length > 0 ? object : undefined;
 }
 
@@ -181,19 +184,21 @@ function fieldsFor(
   if (type?.kind !== 'composite') return [];
   if (type.name === 'open') return fieldsFor(object, withoutNull(type.parts[0] as LayoutType, types), types);
   if (type.name !== 'anyOf' && type.name !== 'choice') return [];
-  const fits = ({ name, type: declaredType, optional }: LayoutField): boolean =>
+  const fieldFits = ({ name, type: declaredType, optional }: LayoutField): boolean =>
     optional ||
     declaredType.kind !== 'literals' ||
     declaredType.values.some((value) => literalJson(value) === object[name]);
-  const members = type.parts.map((part) => withoutNull(part, types));
-  const [only, ...others] = members.filter((member) => member?.kind !== 'struct' || member.fields.every(fits));
-  return only?.kind === 'struct' && others.length === 0 ? only.fields : [];
+  const memberTypes = type.parts.map((part) => withoutNull(part, types));
+  const [firstMatch, ...others] = memberTypes.filter(
+    (member) => member?.kind !== 'struct' || member.fields.every(fieldFits),
+  );
+  return firstMatch?.kind === 'struct' && others.length === 0 ? firstMatch.fields : [];
 }
 
 function groupByName(fields: Iterable<Field>): ReadonlyMap<string, readonly FieldValue[]> {
-  const given = new Map<string, FieldValue[]>();
-  for (const [name, value] of fields) given.set(name, [...(given.get(name) ?? []), value]);
-  return given;
+  const valuesByName = new Map<string, FieldValue[]>();
+  for (const [name, value] of fields) valuesByName.set(name, [...(valuesByName.get(name) ?? []), value]);
+  return valuesByName;
 }
 
 function toRequest(
@@ -201,20 +206,29 @@ function toRequest(
   root: LayoutType,
   types: LayoutTypes,
 ): Pick<FillContext, 'parents'> & { readonly request: Record<string, unknown> } {
-  const given = groupByName(fields);
+  const valuesByName = groupByName(fields);
   const request: Record<string, unknown> = {};
-  const parents = new Set<unknown>();
+  const parentObjects = new Set<unknown>();
   let partCount = 0;
-  for (const [name, values] of given) {
+  for (const [name, values] of valuesByName) {
     const path = name.split('.', MAX_NAME_PARTS + 1);
     partCount += path.length;
     if (partCount > MAX_NAME_PARTS)
-      throw invalid(`the names of the fields have more than ${MAX_NAME_PARTS} parts; send the request as JSON`);
+      throw invalidRequestError(
+        `the names of the fields have more than ${MAX_NAME_PARTS} parts; send the request as JSON`,
+      );
     if (path.length > MAX_DEPTH)
-      throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
-    setAtPath(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
+      throw invalidRequestError(
+        `the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`,
+      );
+    setAtPath(
+      request,
+      path,
+      readField(fieldType(root, { types, given: valuesByName }, path), types, [name, values]),
+      parentObjects,
+    );
   }
-  return { request, parents };
+  return { request, parents: parentObjects };
 }
 
 /**
@@ -227,24 +241,26 @@ function readField(
   types: LayoutTypes,
   [name, values]: readonly [string, readonly FieldValue[]],
 ): unknown {
-  const resolved = withoutNull(type, types);
+  const resolvedType = withoutNull(type, types);
   const [first = '', ...others] = values;
-  if (others.length === 0 && !isAlwaysList(resolved, types)) return readValue(type, types, first);
-  const item = isAny(resolved) ? resolved : itemTypes(resolved, types).find((one) => one !== undefined);
-  if (item === undefined) throw invalid(`${name} is given twice`);
+  if (others.length === 0 && !isAlwaysList(resolvedType, types)) return readValue(type, types, first);
+  const itemType = isAnyType(resolvedType)
+    ? resolvedType
+    : itemTypes(resolvedType, types).find((one) => one !== undefined);
+  if (itemType === undefined) throw invalidRequestError(`${name} is given twice`);
   if (others.length === 0) {
     // If the items are bytes and the value comes from a file, the file is one item and is never
     // parsed as JSON.
-    const text = typedText(first) ?? (isBytes(withoutNull(item, types)) ? '' : textOf(first));
-    if (text.trimStart().startsWith('[') || (text === 'null' && isNullable(type, types)))
-      return readValue(type, types, text);
+    const fieldText = typedText(first) ?? (isBytes(withoutNull(itemType, types)) ? '' : textOf(first));
+    if (fieldText.trimStart().startsWith('[') || (fieldText === 'null' && isNullable(type, types)))
+      return readValue(type, types, fieldText);
   }
-  return values.map((value) => readValue(item, types, value));
+  return values.map((value) => readValue(itemType, types, value));
 }
 
 function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean {
-  const items = itemTypes(type, types);
-  return items.length > 0 && !items.includes(undefined);
+  const listItemTypes = itemTypes(type, types);
+  return listItemTypes.length > 0 && !listItemTypes.includes(undefined);
 }
 
 /**
@@ -290,7 +306,7 @@ function requestType({ request }: MethodLayout): LayoutType {
   return type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type;
 }
 
-function isAny(type: LayoutType | undefined): boolean {
+function isAnyType(type: LayoutType | undefined): boolean {
   return type?.kind === 'scalar' && type.name === 'any';
 }
 
@@ -309,32 +325,34 @@ function fieldType(
   path: readonly string[],
 ): LayoutType {
   let type = root;
-  let prefix = '';
+  let pathPrefix = '';
   path.forEach((name, index) => {
-    if (index > 0) prefix += `${path[index - 1]}.`;
-    const resolved = withoutNull(type, types);
-    if (isAny(resolved)) return;
-    if (resolved?.kind === 'composite' && (resolved.name === 'record' || resolved.name === 'map')) {
-      type = resolved.parts.at(-1) as LayoutType;
+    if (index > 0) pathPrefix += `${path[index - 1]}.`;
+    const resolvedType = withoutNull(type, types);
+    if (isAnyType(resolvedType)) return;
+    if (resolvedType?.kind === 'composite' && (resolvedType.name === 'record' || resolvedType.name === 'map')) {
+      type = resolvedType.parts.at(-1) as LayoutType;
       return;
     }
     if (
-      isDescribed(resolved) ||
-      (resolved?.kind === 'composite' && resolved.name === 'choice' && describedField(resolved, name, types))
+      isDescribed(resolvedType) ||
+      (resolvedType?.kind === 'composite' &&
+        resolvedType.name === 'choice' &&
+        describedField(resolvedType, name, types))
     ) {
-      type = describedField(resolved, name, types) ?? ANY;
+      type = describedField(resolvedType, name, types) ?? ANY_TYPE;
       return;
     }
-    const fields = fieldsOf(resolved, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
+    const fields = fieldsOf(resolvedType, (discriminant) => given.get(pathPrefix + discriminant)?.map(textOf)[0]);
     const field = fields.find((one) => one.name === name);
     if (field === undefined) {
-      const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
-      throw invalid(
-        `no such field: ${prefix}${name}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`,
+      const knownNames = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
+      throw invalidRequestError(
+        `no such field: ${pathPrefix}${name}; ${knownNames.length === 0 ? 'there are none' : `expected ${knownNames.join(', ')}`}`,
       );
     }
     // The codec ignores a removed field, whatever it holds.
-    type = field.isReserved ? ANY : field.type;
+    type = field.isReserved ? ANY_TYPE : field.type;
   });
   return type;
 }
@@ -344,24 +362,25 @@ function fieldType(
  * has the property. An unknown name is not reported here, because the codec rejects it later.
  */
 function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
-  const members = new Set([type]);
+  const memberTypes = new Set([type]);
   let wasRemoved = false;
-  for (const member of members) {
-    const resolved = withoutNull(member, types);
-    const named = fieldsOf(resolved, () => undefined).filter((one) => one.name === name);
-    const field = named.find(({ isReserved }) => !isReserved);
+  for (const member of memberTypes) {
+    const resolvedType = withoutNull(member, types);
+    const matchingFields = fieldsOf(resolvedType, () => undefined).filter((one) => one.name === name);
+    const field = matchingFields.find(({ isReserved }) => !isReserved);
     if (field !== undefined) return field.type;
-    wasRemoved ||= named.length > 0;
-    if (resolved?.kind !== 'composite') continue;
-    if (resolved.name === 'record') return resolved.parts[0];
-    if (resolved.name === 'open')
-      return describedField(resolved.parts[0] as LayoutType, name, types) ?? resolved.parts[1];
-    if (resolved.name === 'anyOf' || resolved.name === 'choice') for (const part of resolved.parts) members.add(part);
+    wasRemoved ||= matchingFields.length > 0;
+    if (resolvedType?.kind !== 'composite') continue;
+    if (resolvedType.name === 'record') return resolvedType.parts[0];
+    if (resolvedType.name === 'open')
+      return describedField(resolvedType.parts[0] as LayoutType, name, types) ?? resolvedType.parts[1];
+    if (resolvedType.name === 'anyOf' || resolvedType.name === 'choice')
+      for (const part of resolvedType.parts) memberTypes.add(part);
   }
-  return wasRemoved ? ANY : undefined;
+  return wasRemoved ? ANY_TYPE : undefined;
 }
 
-const ANY: LayoutType = { kind: 'scalar', name: 'any' };
+const ANY_TYPE: LayoutType = { kind: 'scalar', name: 'any' };
 
 /**
  * Returns the fields of an object type, or of all variants of a discriminated union. Variants may
@@ -374,27 +393,28 @@ function fieldsOf(
 ): readonly LayoutField[] {
   if (type?.kind === 'struct') return type.fields;
   if (type?.kind !== 'union') return [];
-  const tags: LayoutType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
-  const named = tagOf(type.discriminant);
-  const variants = [...type.variants.filter(({ tag }) => String(literalJson(tag)) === named), ...type.variants];
+  const tagType: LayoutType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
+  const givenTag = tagOf(type.discriminant);
+  const variants = [...type.variants.filter(({ tag }) => String(literalJson(tag)) === givenTag), ...type.variants];
   return [
-    { name: type.discriminant, type: tags, optional: false, isReserved: false },
+    { name: type.discriminant, type: tagType, optional: false, isReserved: false },
     ...variants.flatMap(({ fields }) => fields),
   ];
 }
 
 function withoutNull(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
-  const resolved = resolveReference(type, types);
-  const isWrapped = resolved?.kind === 'composite' && (resolved.name === 'nullable' || resolved.name === 'undefinable');
-  return isWrapped ? withoutNull(resolved.parts[0] as LayoutType, types) : resolved;
+  const resolvedType = resolveReference(type, types);
+  const isWrapped =
+    resolvedType?.kind === 'composite' && (resolvedType.name === 'nullable' || resolvedType.name === 'undefinable');
+  return isWrapped ? withoutNull(resolvedType.parts[0] as LayoutType, types) : resolvedType;
 }
 
 function isNullable(type: LayoutType, types: LayoutTypes): boolean {
-  const resolved = resolveReference(type, types);
-  if (resolved?.kind !== 'composite') return false;
+  const resolvedType = resolveReference(type, types);
+  if (resolvedType?.kind !== 'composite') return false;
   return (
-    resolved.name === 'nullable' ||
-    (resolved.name === 'undefinable' && isNullable(resolved.parts[0] as LayoutType, types))
+    resolvedType.name === 'nullable' ||
+    (resolvedType.name === 'undefinable' && isNullable(resolvedType.parts[0] as LayoutType, types))
   );
 }
 
@@ -410,31 +430,33 @@ function setAtPath(
   value: unknown,
   parents: Set<unknown>,
 ): void {
-  let object = request;
+  let parentObject = request;
   path.forEach((name, index) => {
     const isLast = index === path.length - 1;
-    const known = Object.hasOwn(object, name) ? object[name] : undefined;
-    if (known !== undefined && (isLast || !parents.has(known))) throw invalid(`${path.join('.')} is given twice`);
-    const next = isLast ? value : (known ?? {});
-    if (!isLast) parents.add(next);
-    setEntry(object, name, next);
-    object = next as Record<string, unknown>;
+    const existingValue = Object.hasOwn(parentObject, name) ? parentObject[name] : undefined;
+    if (existingValue !== undefined && (isLast || !parents.has(existingValue)))
+      throw invalidRequestError(`${path.join('.')} is given twice`);
+    const childValue = isLast ? value : (existingValue ?? {});
+    if (!isLast) parents.add(childValue);
+    setEntry(parentObject, name, childValue);
+    parentObject = childValue as Record<string, unknown>;
   });
 }
 
 function readValue(type: LayoutType, types: LayoutTypes, given: FieldValue): unknown {
-  const resolved = withoutNull(type, types);
+  const resolvedType = withoutNull(type, types);
   if (typedText(given) === 'null' && isNullable(type, types)) return null;
-  if (isBytes(resolved)) return typeof given === 'string' ? given : given.asBytes().toString('base64');
-  const text = textOf(given);
-  if (resolved?.kind === 'scalar' && TEXT_SCALARS.has(resolved.name)) return text;
-  if (resolved?.kind === 'literals')
-    return resolved.values.map(literalJson).find((value) => String(value) === text) ?? text;
-  const value = jsonOrText(text);
-  const isFloat = resolved?.kind === 'scalar' && (resolved.name === 'number' || resolved.name === 'float32');
+  if (isBytes(resolvedType)) return typeof given === 'string' ? given : given.asBytes().toString('base64');
+  const fieldText = textOf(given);
+  if (resolvedType?.kind === 'scalar' && TEXT_SCALARS.has(resolvedType.name)) return fieldText;
+  if (resolvedType?.kind === 'literals')
+    return resolvedType.values.map(literalJson).find((value) => String(value) === fieldText) ?? fieldText;
+  const value = jsonOrText(fieldText);
+  const isFloat =
+    resolvedType?.kind === 'scalar' && (resolvedType.name === 'number' || resolvedType.name === 'float32');
   // An integer beyond the safe range, such as a long id, would lose digits as a number, so keep it
   // as a string. The codec then either accepts the value or reports what it expected.
-  return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && !isFloat ? text : value;
+  return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && !isFloat ? fieldText : value;
 }
 
 /** Parses a string as JSON. Returns the string itself if it is not valid JSON. */
@@ -446,7 +468,7 @@ function jsonOrText(text: string): unknown {
   }
 }
 
-function invalid(message: string): RpcError {
+function invalidRequestError(message: string): RpcError {
   return new RpcError('INVALID_ARGUMENT', message);
 }
 

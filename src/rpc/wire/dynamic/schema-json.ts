@@ -5,10 +5,10 @@ import { within } from '../values/mismatch.ts';
 import { isLiteralJson, isSentAsText, parseScalar, toObject, tryParseScalar } from './json-scalars.ts';
 
 /** Follows a reference to its type, and returns any other type as it is. */
-type Resolve = (type: LayoutType) => LayoutType | undefined;
+type ResolveType = (type: LayoutType) => LayoutType | undefined;
 
 interface ConversionContext {
-  readonly resolve: Resolve;
+  readonly resolve: ResolveType;
   readonly depth: number;
 }
 
@@ -19,8 +19,8 @@ interface ConversionContext {
  * the schema.
  * @throws ValueMismatch
  */
-export function fromSchemaJson(type: LayoutType | undefined, json: unknown, resolve: Resolve): unknown {
-  return fromValue(type, json, { resolve, depth: 0 });
+export function fromSchemaJson(type: LayoutType | undefined, json: unknown, resolve: ResolveType): unknown {
+  return convertValue(type, json, { resolve, depth: 0 });
 }
 
 /** Returns a function that applies {@link fromSchemaJson} with the request type of a layout. */
@@ -30,29 +30,35 @@ export function schemaJsonReader({ request, shapes }: MethodLayout): (json: unkn
   return (json) => fromSchemaJson(type, json, (one) => resolveReference(one, types));
 }
 
-function fromValue(described: LayoutType | undefined, json: unknown, { resolve, depth }: ConversionContext): unknown {
+function convertValue(
+  described: LayoutType | undefined,
+  json: unknown,
+  { resolve, depth }: ConversionContext,
+): unknown {
   // Stop converting at the depth limit. The codec later rejects a value that is nested deeper.
   if (described === undefined || depth > MAX_DEPTH) return json;
-  const resolved = resolve(described);
+  const resolvedType = resolve(described);
   const type =
-    resolved?.kind === 'composite' && UNIONS.has(resolved.name)
-      ? memberFor(membersOf(resolved, resolve), json, resolve)
-      : resolved;
+    resolvedType?.kind === 'composite' && UNION_TYPE_NAMES.has(resolvedType.name)
+      ? memberFor(membersOf(resolvedType, resolve), json, resolve)
+      : resolvedType;
   if (type?.kind === 'scalar')
     return isSentAsText(type.name) && isTextOrNumber(json) ? parseScalar(type.name, json) : json;
-  const inner = { resolve, depth: depth + 1 };
-  if (type?.kind === 'struct') return isJsonObject(json) ? fromFields(type, json, inner) : json;
+  const innerContext = { resolve, depth: depth + 1 };
+  if (type?.kind === 'struct') return isJsonObject(json) ? convertFields(type, json, innerContext) : json;
   if (type?.kind !== 'composite') return json;
   const { name, parts } = type;
-  const [first] = parts;
+  const [firstPart] = parts;
   if ((name === 'list' || name === 'tuple') && Array.isArray(json))
-    return json.map((item, index) => fromPart(name === 'list' ? first : parts[index], [index, item], inner));
+    return json.map((item, index) =>
+      convertPart(name === 'list' ? firstPart : parts[index], [index, item], innerContext),
+    );
   if (name === 'record' && isJsonObject(json))
-    return toObject(Object.entries(json).map((entry) => [entry[0], fromPart(first, entry, inner)]));
+    return toObject(Object.entries(json).map((entry) => [entry[0], convertPart(firstPart, entry, innerContext)]));
   return json;
 }
 
-function fromFields(
+function convertFields(
   { fields }: LayoutStruct,
   json: Readonly<Record<string, unknown>>,
   context: ConversionContext,
@@ -62,8 +68,10 @@ function fromFields(
   for (const { name, type, optional } of fields) {
     if ((!optional && type.kind === 'scalar' && !isSentAsText(type.name)) || !Object.hasOwn(json, name)) continue;
     const isUnset =
-      optional && json[name] === null && !membersOf(type, resolve).some((member) => looksLike(member, null, resolve));
-    const value = isUnset ? undefined : fromPart(type, [name, json[name]], context);
+      optional &&
+      json[name] === null &&
+      !membersOf(type, resolve).some((member) => looksLikeType(member, null, resolve));
+    const value = isUnset ? undefined : convertPart(type, [name, json[name]], context);
     if (value === json[name]) continue;
     // Copy the object before changing it, because the caller may still use the JSON value.
     if (object === json) object = { ...json };
@@ -73,13 +81,13 @@ function fromFields(
   return object;
 }
 
-function fromPart(
+function convertPart(
   type: LayoutType | undefined,
   [step, json]: readonly [string | number, unknown],
   context: ConversionContext,
 ): unknown {
   try {
-    return fromValue(type, json, context);
+    return convertValue(type, json, context);
   } catch (error) {
     throw within(error, step);
   }
@@ -89,41 +97,42 @@ function fromPart(
  * Returns the types that a value may have, with references resolved and nested unions flattened.
  * Each type is visited once, because the unions in a layout from a peer may form a cycle.
  */
-function membersOf(type: LayoutType, resolve: Resolve): readonly LayoutType[] {
+function membersOf(type: LayoutType, resolve: ResolveType): readonly LayoutType[] {
   if (type.kind !== 'reference' && type.kind !== 'composite') return [type];
   const members: LayoutType[] = [];
-  const seen = new Set<LayoutType>();
-  const add = (one: LayoutType): void => {
-    const resolved = resolve(one);
-    if (resolved === undefined || seen.has(resolved)) return;
-    seen.add(resolved);
-    if (resolved.kind !== 'composite' || !UNIONS.has(resolved.name)) return void members.push(resolved);
-    if (resolved.name === 'nullable') add(NULL);
-    for (const part of resolved.parts) add(part);
+  const seenTypes = new Set<LayoutType>();
+  const addMember = (one: LayoutType): void => {
+    const resolvedType = resolve(one);
+    if (resolvedType === undefined || seenTypes.has(resolvedType)) return;
+    seenTypes.add(resolvedType);
+    if (resolvedType.kind !== 'composite' || !UNION_TYPE_NAMES.has(resolvedType.name))
+      return void members.push(resolvedType);
+    if (resolvedType.name === 'nullable') addMember(NULL_TYPE);
+    for (const part of resolvedType.parts) addMember(part);
   };
-  add(type);
+  addMember(type);
   return members;
 }
 
-const UNIONS: ReadonlySet<string> = new Set(['any', 'nullable', 'choice']);
-const NULL: LayoutType = { kind: 'scalar', name: 'null' };
+const UNION_TYPE_NAMES: ReadonlySet<string> = new Set(['any', 'nullable', 'choice']);
+const NULL_TYPE: LayoutType = { kind: 'scalar', name: 'null' };
 
 /**
  * Chooses the member of a union for a JSON value: the first member that the value resembles. A
  * member that accepts the value unchanged is preferred to a member that would convert it.
  */
-function memberFor(members: readonly LayoutType[], json: unknown, resolve: Resolve): LayoutType | undefined {
-  const others = members.includes(NULL) ? members.filter((member) => member !== NULL) : members;
-  if (others.length === 1) return others[0];
-  const fitting = others.filter((member) => looksLike(member, json, resolve));
-  return fitting.find((member) => member.kind !== 'scalar' || !isSentAsText(member.name)) ?? fitting[0];
+function memberFor(members: readonly LayoutType[], json: unknown, resolve: ResolveType): LayoutType | undefined {
+  const nonNullMembers = members.includes(NULL_TYPE) ? members.filter((member) => member !== NULL_TYPE) : members;
+  if (nonNullMembers.length === 1) return nonNullMembers[0];
+  const fittingMembers = nonNullMembers.filter((member) => looksLikeType(member, json, resolve));
+  return fittingMembers.find((member) => member.kind !== 'scalar' || !isSentAsText(member.name)) ?? fittingMembers[0];
 }
 
 /**
  * A shallow test of whether a JSON value has a type. For an object, it checks only that the
  * required fields are present and that the literal fields match.
  */
-function looksLike(type: LayoutType, json: unknown, resolve: Resolve): boolean {
+function looksLikeType(type: LayoutType, json: unknown, resolve: ResolveType): boolean {
   switch (type.kind) {
     case 'scalar':
       if (isSentAsText(type.name)) return isTextOrNumber(json) && tryParseScalar(type.name, json) !== undefined;
@@ -135,8 +144,8 @@ function looksLike(type: LayoutType, json: unknown, resolve: Resolve): boolean {
         isJsonObject(json) &&
         type.fields.every(({ name, type: inner, optional }) => {
           if (!Object.hasOwn(json, name)) return optional;
-          const resolved = resolve(inner);
-          return resolved?.kind !== 'literals' || looksLike(resolved, json[name], resolve);
+          const resolvedType = resolve(inner);
+          return resolvedType?.kind !== 'literals' || looksLikeType(resolvedType, json[name], resolve);
         })
       );
     case 'composite':

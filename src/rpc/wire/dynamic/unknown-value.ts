@@ -33,12 +33,12 @@ interface ParsedRequest {
  * requests with unknown values.
  */
 function parsedRequest(layout: MethodLayout): ParsedRequest {
-  const parsed = PARSED.get(layout) ?? {
+  const cachedRequest = PARSED_REQUESTS.get(layout) ?? {
     type: readLayoutType(layout.request),
     resolve: createResolver(layoutTypes(layout)),
   };
-  PARSED.set(layout, parsed);
-  return parsed;
+  PARSED_REQUESTS.set(layout, cachedRequest);
+  return cachedRequest;
 }
 
-const PARSED = new WeakMap<MethodLayout, ParsedRequest>();
+const PARSED_REQUESTS = new WeakMap<MethodLayout, ParsedRequest>();

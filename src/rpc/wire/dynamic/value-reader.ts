@@ -33,46 +33,46 @@ export class ValueReader {
    */
   readonly path: (string | number)[] = [];
   readonly #reader: ByteReader;
-  readonly #resolve: (type: LayoutType) => ResolvedType;
+  readonly #resolveType: (type: LayoutType) => ResolvedType;
 
   constructor(reader: ByteReader, resolve: (type: LayoutType) => ResolvedType) {
     this.#reader = reader;
-    this.#resolve = resolve;
+    this.#resolveType = resolve;
   }
 
   /**
    * Decodes a whole message. Unlike a nested object or union, a top-level one has no length prefix.
    */
   readMessage(type: LayoutType): unknown {
-    const resolved = this.#resolve(type);
-    if (isDescribed(resolved)) return toJson(readAny(this.#reader));
-    return resolved.kind === 'struct' || resolved.kind === 'union'
-      ? this.#readBody(resolved, 0)
-      : this.#read(resolved, 0);
+    const resolvedType = this.#resolveType(type);
+    if (isDescribed(resolvedType)) return toJson(readAny(this.#reader));
+    return resolvedType.kind === 'struct' || resolvedType.kind === 'union'
+      ? this.#readBody(resolvedType, 0)
+      : this.#readValue(resolvedType, 0);
   }
 
-  #read(type: LayoutType, depth: number): unknown {
-    const resolved = this.#resolve(type);
-    switch (resolved.kind) {
+  #readValue(type: LayoutType, depth: number): unknown {
+    const resolvedType = this.#resolveType(type);
+    switch (resolvedType.kind) {
       case 'scalar':
-        return readScalar(this.#reader, resolved.name);
+        return readScalar(this.#reader, resolvedType.name);
       case 'literals':
-        return this.#literal(readLiteral(this.#reader, resolved.values));
+        return this.#literalValue(readLiteral(this.#reader, resolvedType.values));
       case 'struct':
       case 'union': {
-        const end = enterStruct(this.#reader);
-        const value = this.#readBody(resolved, depth + 1);
-        leaveStruct(this.#reader, end);
+        const structEnd = enterStruct(this.#reader);
+        const value = this.#readBody(resolvedType, depth + 1);
+        leaveStruct(this.#reader, structEnd);
         return value;
       }
       case 'composite':
-        return this.#readComposite(resolved, depth);
+        return this.#readComposite(resolvedType, depth);
     }
   }
 
   #readField(name: string, type: LayoutType, depth: number): unknown {
     this.path.push(name);
-    const value = this.#read(type, depth);
+    const value = this.#readValue(type, depth);
     this.path.pop();
     return value;
   }
@@ -84,7 +84,7 @@ export class ValueReader {
     const variant = type.variants[index];
     if (variant === undefined) throw unknownVariant(type.discriminant, index);
     const object: Record<string, unknown> = {};
-    this.#set(object, type.discriminant, this.#literal(variant.tag));
+    this.#setProperty(object, type.discriminant, this.#literalValue(variant.tag));
     return this.#readFields(variant.fields, object, depth);
   }
 
@@ -94,34 +94,36 @@ export class ValueReader {
     // decode.
     this.#reader.take(fields.length);
     for (const { name, type, optional } of fields)
-      if (!optional) this.#set(object, name, this.#readField(name, type, depth));
-    const groups = optionalWords(fields);
-    if (groups.length === 0) return object;
-    const words: number[] = [];
-    for (const _ of groups) {
-      const previous = words.at(-1);
-      words.push(previous === undefined ? readPresence(this.#reader) : readNextPresence(this.#reader, previous));
+      if (!optional) this.#setProperty(object, name, this.#readField(name, type, depth));
+    const optionalGroups = optionalWords(fields);
+    if (optionalGroups.length === 0) return object;
+    const presenceWords: number[] = [];
+    for (const _ of optionalGroups) {
+      const previousWord = presenceWords.at(-1);
+      presenceWords.push(
+        previousWord === undefined ? readPresence(this.#reader) : readNextPresence(this.#reader, previousWord),
+      );
     }
-    skipPresence(this.#reader, words.at(-1) as number);
-    for (const [index, group] of groups.entries()) {
-      if (words[index] === 0) continue;
-      for (const [bit, { name, type, isReserved }] of group.entries()) {
-        if (((words[index] as number) & (2 ** bit)) === 0) continue;
+    skipPresence(this.#reader, presenceWords.at(-1) as number);
+    for (const [index, group] of optionalGroups.entries()) {
+      if (presenceWords[index] === 0) continue;
+      for (const [bitIndex, { name, type, isReserved }] of group.entries()) {
+        if (((presenceWords[index] as number) & (2 ** bitIndex)) === 0) continue;
         const value = this.#readField(name, type, depth);
-        if (!isReserved) this.#set(object, name, value);
+        if (!isReserved) this.#setProperty(object, name, value);
       }
     }
     return object;
   }
 
-  #literal(literal: LayoutLiteral): unknown {
+  #literalValue(literal: LayoutLiteral): unknown {
     const json = literalJson(literal);
     if (typeof json === 'string') this.#chargeLayoutText(json);
     return json;
   }
 
-  #set(object: Record<string, unknown>, name: string, value: unknown): void {
-    this.#reader.take(FIELD_MEMORY);
+  #setProperty(object: Record<string, unknown>, name: string, value: unknown): void {
+    this.#reader.take(FIELD_CHARGE_BYTES);
     this.#chargeLayoutText(name);
     setEntry(object, name, value);
   }
@@ -135,37 +137,37 @@ export class ValueReader {
   }
 
   #readComposite(type: LayoutComposite, depth: number): unknown {
-    const [first, second] = type.parts as [LayoutType, LayoutType];
+    const [firstPart, secondPart] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
       case 'undefinable':
-        return readBoolean(this.#reader) ? this.#read(first, depth) : null;
+        return readBoolean(this.#reader) ? this.#readValue(firstPart, depth) : null;
       case 'list':
       case 'set':
-        return this.#readItems(() => this.#read(first, depth));
+        return this.#readItems(() => this.#readValue(firstPart, depth));
       case 'record':
-        return toObject(this.#readItems(() => [readText(this.#reader), this.#read(first, depth)]));
+        return toObject(this.#readItems(() => [readText(this.#reader), this.#readValue(firstPart, depth)]));
       case 'map': {
         const entries = this.#readItems((): [unknown, unknown] => [
-          this.#read(first, depth),
-          this.#read(second, depth),
+          this.#readValue(firstPart, depth),
+          this.#readValue(secondPart, depth),
         ]);
-        const key = this.#resolve(first);
+        const key = this.#resolveType(firstPart);
         return key.kind === 'scalar' && key.name === 'string' ? toObject(entries as [string, unknown][]) : entries;
       }
       case 'choice': {
         const index = this.#reader.readVarint();
-        const member = type.parts[index];
-        if (member === undefined) throw unknownVariant('the union', index);
-        return this.#read(member, depth);
+        const memberType = type.parts[index];
+        if (memberType === undefined) throw unknownVariant('the union', index);
+        return this.#readValue(memberType, depth);
       }
       case 'tuple':
         return this.#readTuple(type, depth);
       case 'anyOf':
       case 'open': {
-        const end = enterStruct(this.#reader);
+        const structEnd = enterStruct(this.#reader);
         const value = toJson(readAny(this.#reader));
-        leaveStruct(this.#reader, end);
+        leaveStruct(this.#reader, structEnd);
         return value;
       }
       case 'any':
@@ -178,7 +180,7 @@ export class ValueReader {
 
   #readItems<T>(read: () => T): T[] {
     const items: T[] = [];
-    for (let count = this.#reader.readCount(); items.length < count; ) {
+    for (let itemCount = this.#reader.readCount(); items.length < itemCount; ) {
       this.path.push(items.length);
       items.push(read());
       this.path.pop();
@@ -187,19 +189,19 @@ export class ValueReader {
   }
 
   #readTuple({ parts }: LayoutComposite, depth: number): unknown {
-    this.#reader.take(ARRAY_MEMORY + FIELD_MEMORY * parts.length);
+    this.#reader.take(ARRAY_CHARGE_BYTES + FIELD_CHARGE_BYTES * parts.length);
     const { required, optional, rest } = tupleParts(parts);
-    const values = required.map((part) => this.#read(part, depth));
+    const values = required.map((part) => this.#readValue(part, depth));
     if (rest === undefined && optional.length === 0 && required.length > 0) return values;
-    const count = this.#reader.readCount();
-    if (rest === undefined) checkTupleCount(count, optional.length);
-    for (let i = 0; i < count; i++) values.push(this.#read((optional[i] ?? rest) as LayoutType, depth));
+    const itemCount = this.#reader.readCount();
+    if (rest === undefined) checkTupleCount(itemCount, optional.length);
+    for (let i = 0; i < itemCount; i++) values.push(this.#readValue((optional[i] ?? rest) as LayoutType, depth));
     return values;
   }
 }
 
 /** The bytes that an array, and each field or item, are charged to the decode budget. */
-const ARRAY_MEMORY = 48;
-const FIELD_MEMORY = 8;
+const ARRAY_CHARGE_BYTES = 48;
+const FIELD_CHARGE_BYTES = 8;
 
 const UNCHARGED_TEXT_LENGTH = 32;

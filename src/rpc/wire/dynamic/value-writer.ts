@@ -28,7 +28,7 @@ import { fromSchemaJson } from './schema-json.ts';
  */
 export class ValueWriter {
   readonly #writer: ByteWriter;
-  readonly #resolve: (type: LayoutType) => ResolvedType;
+  readonly #resolveType: (type: LayoutType) => ResolvedType;
   /**
    * The state of each union, keyed by its members. It is prepared once, because a message may
    * contain thousands of values of the same union.
@@ -37,41 +37,41 @@ export class ValueWriter {
 
   constructor(writer: ByteWriter, resolve: (type: LayoutType) => ResolvedType) {
     this.#writer = writer;
-    this.#resolve = resolve;
+    this.#resolveType = resolve;
   }
 
   /**
    * Encodes a whole message. Unlike a nested object or union, a top-level one has no length prefix.
    */
   writeMessage(type: LayoutType, value: unknown): void {
-    const resolved = this.#resolve(type);
-    if (resolved.kind === 'struct' || resolved.kind === 'union') this.#writeBody(resolved, value, 0);
-    else if (isDescribed(resolved)) this.#writeDescribed(resolved, value);
-    else this.#write(resolved, value, 0);
+    const resolvedType = this.#resolveType(type);
+    if (resolvedType.kind === 'struct' || resolvedType.kind === 'union') this.#writeBody(resolvedType, value, 0);
+    else if (isDescribed(resolvedType)) this.#writeSelfDescribing(resolvedType, value);
+    else this.#writeValue(resolvedType, value, 0);
   }
 
-  #writeDescribed(type: LayoutType, value: unknown): void {
-    writeAny(this.#writer, conform(value, type, { resolve: this.#resolve, fromJson: reviveJson }));
+  #writeSelfDescribing(type: LayoutType, value: unknown): void {
+    writeAny(this.#writer, conform(value, type, { resolve: this.#resolveType, fromJson: reviveJson }));
   }
 
-  #write(type: LayoutType, value: unknown, depth: number): void {
-    const resolved = this.#resolve(type);
-    switch (resolved.kind) {
+  #writeValue(type: LayoutType, value: unknown, depth: number): void {
+    const resolvedType = this.#resolveType(type);
+    switch (resolvedType.kind) {
       case 'scalar':
-        return writeScalar(this.#writer, resolved.name, value);
+        return writeScalar(this.#writer, resolvedType.name, value);
       case 'literals': {
-        const index = findLiteral(resolved.values, value);
-        if (index < 0) throw mismatch(value, resolved.values);
+        const index = findLiteral(resolvedType.values, value);
+        if (index < 0) throw mismatch(value, resolvedType.values);
         return this.#writer.writeVarint(index);
       }
       case 'struct':
       case 'union': {
-        const start = openStruct(this.#writer);
-        this.#writeBody(resolved, value, depth + 1);
-        return closeStruct(this.#writer, start);
+        const structStart = openStruct(this.#writer);
+        this.#writeBody(resolvedType, value, depth + 1);
+        return closeStruct(this.#writer, structStart);
       }
       case 'composite':
-        return this.#writeComposite(resolved, value, depth);
+        return this.#writeComposite(resolvedType, value, depth);
     }
   }
 
@@ -84,8 +84,8 @@ export class ValueWriter {
     const index = variants.findIndex((variant) => isLiteralJson(variant.tag, tag));
     const variant = variants[index];
     if (variant === undefined) {
-      const tags = variants.map((one) => one.tag);
-      throw mismatch(tag, tags, discriminant);
+      const variantTags = variants.map((one) => one.tag);
+      throw mismatch(tag, variantTags, discriminant);
     }
     this.#writer.writeVarint(index);
     this.#writeFields(variant.fields, object, { depth, discriminant });
@@ -96,32 +96,32 @@ export class ValueWriter {
     object: Readonly<Record<string, unknown>>,
     { depth, discriminant }: { readonly depth: number; readonly discriminant?: string },
   ): void {
-    const sorted = sortedFields(fields);
-    const { required, bits } = sorted;
+    const preparedFields = sortedFields(fields);
+    const { required, bits } = preparedFields;
     const keys = Object.keys(object);
     // Most objects have exactly their required fields, in the declared order. Their values can then
     // be read by position, without a lookup by name.
-    const isExact = keys.length === required.length && required.every(({ name }, index) => name === keys[index]);
-    if (!isExact) expectKnownKeys(sorted, keys, discriminant);
-    const values = isExact ? Object.values(object) : required.map(({ name }) => ownProperty(object, name));
+    const hasExactKeys = keys.length === required.length && required.every(({ name }, index) => name === keys[index]);
+    if (!hasExactKeys) expectKnownKeys(preparedFields, keys, discriminant);
+    const requiredValues = hasExactKeys ? Object.values(object) : required.map(({ name }) => ownProperty(object, name));
     for (let index = 0; index < required.length; index++)
-      this.#writeField(required[index] as PreparedField, values[index], depth);
-    if (isExact || bits.size === 0) return;
-    const present: PresenceBit[] = [];
+      this.#writeField(required[index] as PreparedField, requiredValues[index], depth);
+    if (hasExactKeys || bits.size === 0) return;
+    const presentBits: PresenceBit[] = [];
     for (const key of keys) {
-      const bit = bits.get(key);
-      if (bit === undefined || object[key] === undefined) continue;
+      const presenceBit = bits.get(key);
+      if (presenceBit === undefined || object[key] === undefined) continue;
       // Clients in many languages send `null` for a field that is not set.
-      if (object[key] !== null || this.#allowsNull(bit.field.type)) present.push(bit);
+      if (object[key] !== null || this.#allowsNull(presenceBit.field.type)) presentBits.push(presenceBit);
     }
-    if (present.length === 0) return;
-    this.#writePresence(present.sort(compareBitPositions));
-    for (const { field } of present) this.#writeField(field, object[field.name], depth);
+    if (presentBits.length === 0) return;
+    this.#writePresence(presentBits.sort(compareBitPositions));
+    for (const { field } of presentBits) this.#writeField(field, object[field.name], depth);
   }
 
   #writeField({ name, type, scalar }: PreparedField, value: unknown, depth: number): void {
     try {
-      if (scalar === undefined) this.#write(type, value, depth);
+      if (scalar === undefined) this.#writeValue(type, value, depth);
       else if (!scalar.write(this.#writer, value)) throw mismatch(value, scalar.expected);
     } catch (error) {
       throw within(error, name);
@@ -134,61 +134,64 @@ export class ValueWriter {
    */
   #writePresence(present: readonly PresenceBit[]): void {
     let index = 0;
-    let bits = 0;
+    let presenceWord = 0;
     for (const { word, bit } of present) {
-      for (; index < word; index++, bits = 0) this.#writer.writeVarint(bits + MORE);
-      bits |= 1 << bit;
+      for (; index < word; index++, presenceWord = 0) this.#writer.writeVarint(presenceWord + MORE);
+      presenceWord |= 1 << bit;
     }
-    this.#writer.writeVarint(bits);
+    this.#writer.writeVarint(presenceWord);
   }
 
   #writeComposite(type: LayoutComposite, value: unknown, depth: number): void {
-    const [first, second] = type.parts as [LayoutType, LayoutType];
+    const [firstPart, secondPart] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
       case 'undefinable': {
-        const isPresent = value === null ? type.name === 'undefinable' && this.#allowsNull(first) : value !== undefined;
+        const isPresent =
+          value === null ? type.name === 'undefinable' && this.#allowsNull(firstPart) : value !== undefined;
         this.#writer.writeUint8(isPresent ? 1 : 0);
-        return isPresent ? this.#write(first, value, depth) : undefined;
+        return isPresent ? this.#writeValue(firstPart, value, depth) : undefined;
       }
       case 'list':
       case 'set':
-        return this.#writeItems(expectList(value), first, depth);
+        return this.#writeItems(expectList(value), firstPart, depth);
       case 'record':
-        return this.#writeEntries(Object.entries(expectObject(value)), [TEXT, first], depth);
+        return this.#writeEntries(Object.entries(expectObject(value)), [STRING_TYPE, firstPart], depth);
       case 'map':
         return this.#writeEntries(
           Array.isArray(value) ? value.map(expectPair) : Object.entries(expectObject(value)),
-          [first, second],
+          [firstPart, secondPart],
           depth,
         );
       case 'anyOf':
       case 'open': {
-        const start = openStruct(this.#writer);
-        this.#writeDescribed(type, value);
-        return closeStruct(this.#writer, start);
+        const structStart = openStruct(this.#writer);
+        this.#writeSelfDescribing(type, value);
+        return closeStruct(this.#writer, structStart);
       }
       case 'choice':
         return this.#writeChoice(type, value, depth);
       case 'tuple':
         return this.#writeTuple(type, expectList(value), depth);
       case 'any':
-        return writeAny(this.#writer, fromSchemaJson(first, value, this.#resolve));
+        return writeAny(this.#writer, fromSchemaJson(firstPart, value, this.#resolveType));
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
     }
   }
 
   #allowsNull(type: LayoutType): boolean {
-    const resolved = this.#resolve(type);
-    if (resolved.kind !== 'composite') return this.#isScalar(resolved, 'json') || this.#isScalar(resolved, 'null');
-    const isUnion = resolved.name === 'undefinable' || resolved.name === 'choice' || resolved.name === 'anyOf';
-    return resolved.name === 'nullable' || (isUnion && resolved.parts.some((part) => this.#allowsNull(part)));
+    const resolvedType = this.#resolveType(type);
+    if (resolvedType.kind !== 'composite')
+      return this.#isScalar(resolvedType, 'json') || this.#isScalar(resolvedType, 'null');
+    const isUnion =
+      resolvedType.name === 'undefinable' || resolvedType.name === 'choice' || resolvedType.name === 'anyOf';
+    return resolvedType.name === 'nullable' || (isUnion && resolvedType.parts.some((part) => this.#allowsNull(part)));
   }
 
   #isScalar(type: LayoutType, name: string): boolean {
-    const resolved = this.#resolve(type);
-    return resolved.kind === 'scalar' && resolved.name === name;
+    const resolvedType = this.#resolveType(type);
+    return resolvedType.kind === 'scalar' && resolvedType.name === name;
   }
 
   #writeItems(items: readonly unknown[], type: LayoutType, depth: number): void {
@@ -204,7 +207,7 @@ export class ValueWriter {
     { depth, index }: { readonly depth: number; readonly index: number },
   ): void {
     try {
-      this.#write(type, item, depth);
+      this.#writeValue(type, item, depth);
     } catch (error) {
       throw within(error, index);
     }
@@ -218,8 +221,8 @@ export class ValueWriter {
     this.#writer.writeVarint(entries.length);
     entries.forEach(([key, value], index) => {
       try {
-        this.#write(keyType, key, depth);
-        this.#write(valueType, value, depth);
+        this.#writeValue(keyType, key, depth);
+        this.#writeValue(valueType, value, depth);
       } catch (error) {
         throw within(error, typeof key === 'string' ? key : index);
       }
@@ -228,41 +231,41 @@ export class ValueWriter {
 
   /** Encodes a value of a union as the first member that accepts it, trying narrow types first. */
   #writeChoice({ parts }: LayoutComposite, value: unknown, depth: number): void {
-    const start = this.#writer.position;
-    const choice = this.#unionStates.get(parts) ?? this.#addUnionState(parts);
+    const startPosition = this.#writer.position;
+    const unionState = this.#unionStates.get(parts) ?? this.#addUnionState(parts);
     const isObject = typeof value === 'object';
     const members =
-      choice.lastRejected === value
+      unionState.lastRejected === value
         ? []
-        : ((isObject ? choice.membersByObject.get(value) : undefined) ?? choice.members);
-    const errors: ValueMismatch[] = [];
+        : ((isObject ? unionState.membersByObject.get(value) : undefined) ?? unionState.members);
+    const mismatches: ValueMismatch[] = [];
     for (const member of members) {
       if (member.skipsText && typeof value === 'string') continue;
       this.#writer.writeVarint(member.index);
-      const outcome = this.#tryWrite(member.part, value, depth);
-      if (outcome instanceof ValueMismatch) errors.push(outcome);
-      if (outcome === true) {
-        if (isObject && member !== members[0]) choice.membersByObject.set(value, [member]);
+      const writeOutcome = this.#tryWrite(member.part, value, depth);
+      if (writeOutcome instanceof ValueMismatch) mismatches.push(writeOutcome);
+      if (writeOutcome === true) {
+        if (isObject && member !== members[0]) unionState.membersByObject.set(value, [member]);
         return;
       }
-      this.#writer.position = start;
+      this.#writer.position = startPosition;
     }
-    if (isObject) choice.membersByObject.set(value, []);
-    else choice.lastRejected = value;
+    if (isObject) unionState.membersByObject.set(value, []);
+    else unionState.lastRejected = value;
     // If only one member has the right kind for the value, report that member's error, which says
     // what is wrong inside the value.
-    if (errors.length === 1) throw errors[0];
+    if (mismatches.length === 1) throw mismatches[0];
     throw mismatch(value, parts.map((part) => layoutText(part, 'readable').replace(/#\d+/gu, 'object')).join(' or '));
   }
 
   #addUnionState(parts: readonly LayoutType[]): UnionState {
-    const choice: UnionState = {
+    const unionState: UnionState = {
       members: this.#sortNarrowestFirst(parts),
       membersByObject: new Map(),
       lastRejected: NO_VALUE,
     };
-    this.#unionStates.set(parts, choice);
-    return choice;
+    this.#unionStates.set(parts, unionState);
+    return unionState;
   }
 
   #sortNarrowestFirst(parts: readonly LayoutType[]): readonly Member[] {
@@ -280,13 +283,14 @@ export class ValueWriter {
    * seconds.
    */
   #tryWrite(type: LayoutType, value: unknown, depth: number): boolean | ValueMismatch {
-    const resolved = this.#resolve(type);
-    if (resolved.kind === 'literals' && findLiteral(resolved.values, value) < 0) return false;
-    if (resolved.kind === 'composite' && ARRAY_TYPES.has(resolved.name) && !Array.isArray(value)) return false;
-    if (needsObject(resolved) && (typeof value !== 'object' || value === null || Array.isArray(value))) return false;
+    const resolvedType = this.#resolveType(type);
+    if (resolvedType.kind === 'literals' && findLiteral(resolvedType.values, value) < 0) return false;
+    if (resolvedType.kind === 'composite' && ARRAY_TYPES.has(resolvedType.name) && !Array.isArray(value)) return false;
+    if (needsObject(resolvedType) && (typeof value !== 'object' || value === null || Array.isArray(value)))
+      return false;
     try {
-      if (resolved.kind === 'scalar') return tryWriteScalar(this.#writer, resolved.name, value);
-      this.#write(resolved, value, depth);
+      if (resolvedType.kind === 'scalar') return tryWriteScalar(this.#writer, resolvedType.name, value);
+      this.#writeValue(resolvedType, value, depth);
       return true;
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
@@ -299,17 +303,17 @@ export class ValueWriter {
    * and dates, for example, are strings in JSON, so they must be tried before `string`.
    */
   #matchRank(type: LayoutType): number {
-    const resolved = this.#resolve(type);
-    if (resolved.kind === 'literals') return 0;
-    if (resolved.kind === 'scalar')
-      return isTypedArrayName(resolved.name) ? 8 : (SCALAR_MATCH_RANKS[resolved.name] ?? 2);
-    return resolved.kind === 'composite' ? 6 : 7;
+    const resolvedType = this.#resolveType(type);
+    if (resolvedType.kind === 'literals') return 0;
+    if (resolvedType.kind === 'scalar')
+      return isTypedArrayName(resolvedType.name) ? 8 : (SCALAR_MATCH_RANKS[resolvedType.name] ?? 2);
+    return resolvedType.kind === 'composite' ? 6 : 7;
   }
 
   #writeTuple({ parts }: LayoutComposite, items: readonly unknown[], depth: number): void {
     const { required, optional, rest } = tupleParts(parts);
-    const isFitting = items.length >= required.length && (rest !== undefined || items.length <= parts.length);
-    if (!isFitting)
+    const hasValidLength = items.length >= required.length && (rest !== undefined || items.length <= parts.length);
+    if (!hasValidLength)
       throw mismatch(
         items,
         `an array of ${required.length}${rest ? ' or more' : optional.length > 0 ? ` to ${parts.length}` : ''} items`,
@@ -388,21 +392,21 @@ interface PreparedField extends Pick<LayoutField, 'name' | 'type'> {
 }
 
 const sortedFields = memoize((fields: readonly LayoutField[]): SortedFields => {
-  const prepare = ({ name, type }: LayoutField): PreparedField => ({
+  const prepareField = ({ name, type }: LayoutField): PreparedField => ({
     name,
     type,
     scalar: type.kind === 'scalar' ? findScalar(type.name) : undefined,
   });
-  const names = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
-  const optional = optionalWords(fields).flatMap((group, word) =>
-    group.flatMap((field, bit) => (field.isReserved ? [] : [{ field: prepare(field), word, bit }])),
+  const fieldNames = new Set(fields.filter((field) => !field.isReserved).map(({ name }) => name));
+  const presenceBits = optionalWords(fields).flatMap((group, word) =>
+    group.flatMap((field, bit) => (field.isReserved ? [] : [{ field: prepareField(field), word, bit }])),
   );
-  const bits = new Map(optional.map((bit) => [bit.field.name, bit]));
+  const bitsByName = new Map(presenceBits.map((bit) => [bit.field.name, bit]));
   return {
-    names,
+    names: fieldNames,
     removed: fields.filter((field) => field.isReserved),
-    required: fields.filter((field) => !field.optional).map(prepare),
-    bits,
+    required: fields.filter((field) => !field.optional).map(prepareField),
+    bits: bitsByName,
   };
 });
 
@@ -415,13 +419,13 @@ function expectKnownKeys(
   keys: readonly string[],
   discriminant?: string,
 ): void {
-  const unknown = keys.find(
+  const unknownKey = keys.find(
     (key) => key !== discriminant && !known.has(key) && !removed.some(({ name }) => name === key),
   );
-  if (unknown === undefined) return;
+  if (unknownKey === undefined) return;
   throw new ValueMismatch(
     known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`,
-    [unknown],
+    [unknownKey],
   );
 }
 
@@ -444,7 +448,7 @@ function expectPair(value: unknown): readonly unknown[] {
   return value;
 }
 
-const TEXT: LayoutType = { kind: 'scalar', name: 'string' };
+const STRING_TYPE: LayoutType = { kind: 'scalar', name: 'string' };
 const SCALAR_MATCH_RANKS: Readonly<Record<string, number>> = {
   date: 1,
   string: 3,

@@ -46,9 +46,9 @@ class Comparison {
    * The pairs of references that have been or are being compared. This stops the recursion for
    * types that contain themselves.
    */
-  readonly #visited = new Set<string>();
+  readonly #visitedPairs = new Set<string>();
   readonly #losesProperties: UnionConflict | undefined;
-  #steps = 0;
+  #stepCount = 0;
   #isTooLarge = false;
 
   constructor(firstTypes: LayoutTypes, secondTypes: LayoutTypes, losesProperties: UnionConflict | undefined) {
@@ -59,7 +59,7 @@ class Comparison {
 
   compareMethods(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
     if (first.kind !== second.kind) {
-      this.#report(
+      this.#reportDifference(
         'kindChanged',
         { path: '', type: undefined },
         { subject: 'the call kind', first: first.kind, second: second.kind },
@@ -80,16 +80,16 @@ class Comparison {
     const place: MessagePosition = { path: 'response', type: undefined };
     if (first && second) return this.#compareTypes(first, second, place);
     if (!first && !second) return;
-    const given = first
+    const presentType = first
       ? resolveReference(first, this.#firstTypes)
       : second && resolveReference(second, this.#secondTypes);
-    if (given?.kind === 'struct') return this.#compareTypes(first ?? EMPTY, second ?? EMPTY, place);
-    const texts = {
+    if (presentType?.kind === 'struct') return this.#compareTypes(first ?? EMPTY_STRUCT, second ?? EMPTY_STRUCT, place);
+    const differenceTexts = {
       subject: 'the answer',
       first: first ? layoutText(first) : 'void',
       second: second ? layoutText(second) : 'void',
     };
-    this.#report(first ? 'answerRemoved' : 'answerAdded', place, texts);
+    this.#reportDifference(first ? 'answerRemoved' : 'answerAdded', place, differenceTexts);
   }
 
   /**
@@ -100,53 +100,71 @@ class Comparison {
     const place: MessagePosition = { path: 'error', type: undefined };
     if (first && second) return this.#compareTypes(first, second, place);
     const subject = 'the error type';
-    if (first) this.#report('errorRemoved', place, { subject, first: layoutText(first), second: '' });
-    if (second) this.#report('errorAdded', place, { subject, first: '', second: layoutText(second) });
+    if (first) this.#reportDifference('errorRemoved', place, { subject, first: layoutText(first), second: '' });
+    if (second) this.#reportDifference('errorAdded', place, { subject, first: '', second: layoutText(second) });
   }
 
   #compareTypes(first: LayoutType, second: LayoutType, place: MessagePosition): void {
-    if (++this.#steps > MAX_STEPS) return this.#tooLarge(place);
+    if (++this.#stepCount > MAX_COMPARISON_STEPS) return this.#reportTooLarge(place);
     if (first.kind === 'reference' || second.kind === 'reference') {
       const key = `${layoutText(first)} ${layoutText(second)}`;
-      this.#steps += key.length / CHARACTERS_PER_STEP;
-      if (this.#visited.has(key)) return;
-      this.#visited.add(key);
+      this.#stepCount += key.length / CHARACTERS_PER_STEP;
+      if (this.#visitedPairs.has(key)) return;
+      this.#visitedPairs.add(key);
       // Count the size of the referenced type as work too, because a peer can refer to one large
       // type under many names.
-      this.#steps += layoutText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
-      const type = second.kind === 'reference' ? second.name : first.kind === 'reference' ? first.name : undefined;
-      return this.#compareResolved(first, second, { path: place.path, type, typePathLength: place.path.length });
+      this.#stepCount += layoutText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
+      const typeName = second.kind === 'reference' ? second.name : first.kind === 'reference' ? first.name : undefined;
+      return this.#compareResolved(first, second, {
+        path: place.path,
+        type: typeName,
+        typePathLength: place.path.length,
+      });
     }
     this.#compareResolved(first, second, place);
   }
 
   #compareResolved(first: LayoutType, second: LayoutType, place: MessagePosition): void {
-    const one = resolveReference(first, this.#firstTypes);
-    const other = resolveReference(second, this.#secondTypes);
-    if (one?.kind === 'scalar' && other?.kind === 'scalar') return this.#compareScalars(one.name, other.name, place);
-    if (one?.kind === 'literals' && other?.kind === 'literals') {
-      return this.#compareIndexedLists(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), {
-        place,
-        what: 'literal',
-      });
+    const firstResolved = resolveReference(first, this.#firstTypes);
+    const secondResolved = resolveReference(second, this.#secondTypes);
+    if (firstResolved?.kind === 'scalar' && secondResolved?.kind === 'scalar')
+      return this.#compareScalars(firstResolved.name, secondResolved.name, place);
+    if (firstResolved?.kind === 'literals' && secondResolved?.kind === 'literals') {
+      return this.#compareIndexedLists(
+        firstResolved.values.map(layoutLiteralText),
+        secondResolved.values.map(layoutLiteralText),
+        {
+          place,
+          what: 'literal',
+        },
+      );
     }
-    if (one?.kind === 'struct' && other?.kind === 'struct')
-      return this.#compareStructs(one.fields, other.fields, place);
-    if (one?.kind === 'union' && other?.kind === 'union') return this.#compareUnions(one, other, place);
-    if (isDescribed(one) && isDescribed(other)) return this.#compareDescribed(first, second, place);
-    if (one?.kind === 'composite' && other?.kind === 'composite' && one.name === other.name) {
-      return this.#compareComposites(one, other, place);
+    if (firstResolved?.kind === 'struct' && secondResolved?.kind === 'struct')
+      return this.#compareStructs(firstResolved.fields, secondResolved.fields, place);
+    if (firstResolved?.kind === 'union' && secondResolved?.kind === 'union')
+      return this.#compareUnions(firstResolved, secondResolved, place);
+    if (isDescribed(firstResolved) && isDescribed(secondResolved)) return this.#compareDescribed(first, second, place);
+    if (
+      firstResolved?.kind === 'composite' &&
+      secondResolved?.kind === 'composite' &&
+      firstResolved.name === secondResolved.name
+    ) {
+      return this.#compareComposites(firstResolved, secondResolved, place);
     }
-    if (one && other && isSkipped(one, other)) return;
-    this.#typeChanged(first, second, place);
+    if (firstResolved && secondResolved && isSkipped(firstResolved, secondResolved)) return;
+    this.#reportTypeChange(first, second, place);
   }
 
   #compareScalars(first: string, second: string, place: MessagePosition): void {
     if (first === second) return;
-    const family = INTEGER_FAMILIES.find((names) => names.includes(first) && names.includes(second));
+    const integerFamily = INTEGER_FAMILIES.find((names) => names.includes(first) && names.includes(second));
     const change =
-      family === undefined ? 'typeChanged' : family.indexOf(first) < family.indexOf(second) ? 'widened' : 'narrowed';
-    this.#report(change, place, { subject: place.path, first, second });
+      integerFamily === undefined
+        ? 'typeChanged'
+        : integerFamily.indexOf(first) < integerFamily.indexOf(second)
+          ? 'widened'
+          : 'narrowed';
+    this.#reportDifference(change, place, { subject: place.path, first, second });
   }
 
   /**
@@ -154,16 +172,16 @@ class Comparison {
    * comparison only asks whether each side accepts all values of the other.
    */
   #compareDescribed(first: LayoutType, second: LayoutType, place: MessagePosition): void {
-    this.#steps += DESCRIBED_STEPS;
-    const [one, other] = [
+    this.#stepCount += DESCRIBED_TYPE_STEPS;
+    const [firstSide, secondSide] = [
       { type: first, types: this.#firstTypes },
       { type: second, types: this.#secondTypes },
     ];
-    const texts = { subject: place.path, first: '', second: '' };
-    if (!acceptsAll(other, one)) this.#report('valuesRemoved', place, texts);
-    else if (this.#losesProperties && !acceptsAll(other, one, this.#losesProperties))
-      this.#report('propertiesLost', place, texts);
-    else if (!acceptsAll(one, other)) this.#report('valuesAdded', place, texts);
+    const differenceTexts = { subject: place.path, first: '', second: '' };
+    if (!acceptsAll(secondSide, firstSide)) this.#reportDifference('valuesRemoved', place, differenceTexts);
+    else if (this.#losesProperties && !acceptsAll(secondSide, firstSide, this.#losesProperties))
+      this.#reportDifference('propertiesLost', place, differenceTexts);
+    else if (!acceptsAll(firstSide, secondSide)) this.#reportDifference('valuesAdded', place, differenceTexts);
   }
 
   #compareStructs(first: readonly LayoutField[], second: readonly LayoutField[], place: MessagePosition): void {
@@ -171,47 +189,62 @@ class Comparison {
       both: (one, other) => this.#compareTypes(one.type, other.type, { ...place, path: `${place.path}.${one.name}` }),
       differs: (change, one, other) => {
         const name = one?.name ?? other?.name ?? '';
-        const texts = { subject: name, first: one ? fieldText(one) : '', second: other ? fieldText(other) : '' };
-        this.#report(change, { ...place, path: `${place.path}.${name}` }, texts);
+        const differenceTexts = {
+          subject: name,
+          first: one ? fieldText(one) : '',
+          second: other ? fieldText(other) : '',
+        };
+        this.#reportDifference(change, { ...place, path: `${place.path}.${name}` }, differenceTexts);
       },
     });
   }
 
   #compareUnions(first: LayoutUnion, second: LayoutUnion, place: MessagePosition): void {
     if (first.discriminant !== second.discriminant) {
-      const texts = { subject: first.discriminant, first: first.discriminant, second: second.discriminant };
-      return this.#report('discriminantChanged', place, texts);
+      const differenceTexts = { subject: first.discriminant, first: first.discriminant, second: second.discriminant };
+      return this.#reportDifference('discriminantChanged', place, differenceTexts);
     }
-    const tags = (union: LayoutUnion): string[] => union.variants.map(({ tag }) => layoutLiteralText(tag));
-    this.#compareIndexedLists(tags(first), tags(second), { place, what: 'variant' });
+    const tagTextsOf = (union: LayoutUnion): string[] => union.variants.map(({ tag }) => layoutLiteralText(tag));
+    this.#compareIndexedLists(tagTextsOf(first), tagTextsOf(second), { place, what: 'variant' });
     first.variants.forEach((variant, index) => {
-      const other = second.variants[index];
-      if (other?.tag !== variant.tag) return;
-      this.#compareStructs(variant.fields, other.fields, { ...place, path: `${place.path}(${String(variant.tag)})` });
+      const secondVariant = second.variants[index];
+      if (secondVariant?.tag !== variant.tag) return;
+      this.#compareStructs(variant.fields, secondVariant.fields, {
+        ...place,
+        path: `${place.path}(${String(variant.tag)})`,
+      });
     });
   }
 
   #compareComposites(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
     if (first.name === 'choice') this.#compareChoices(first, second, place);
-    else if (first.parts.length !== second.parts.length) this.#typeChanged(first, second, place);
+    else if (first.parts.length !== second.parts.length) this.#reportTypeChange(first, second, place);
     else this.#comparePartsByIndex(first, second, place);
   }
 
   #compareChoices(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
-    const added = second.parts.slice(first.parts.length);
-    const removed = first.parts.slice(second.parts.length);
-    for (const part of added)
-      this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
-    for (const part of removed)
-      this.#report('variantRemoved', place, { subject: layoutText(part), first: layoutText(part), second: '' });
+    const addedParts = second.parts.slice(first.parts.length);
+    const removedParts = first.parts.slice(second.parts.length);
+    for (const part of addedParts)
+      this.#reportDifference('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
+    for (const part of removedParts)
+      this.#reportDifference('variantRemoved', place, {
+        subject: layoutText(part),
+        first: layoutText(part),
+        second: '',
+      });
     this.#comparePartsByIndex(first, second, place);
   }
 
   #comparePartsByIndex(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
-    const step = PATH_SUFFIXES[first.name];
+    const pathSuffixes = PATH_SUFFIXES[first.name];
     first.parts.forEach((part, index) => {
-      const other = second.parts[index];
-      if (other) this.#compareTypes(part, other, { ...place, path: `${place.path}${step?.[index] ?? `[${index}]`}` });
+      const secondPart = second.parts[index];
+      if (secondPart)
+        this.#compareTypes(part, secondPart, {
+          ...place,
+          path: `${place.path}${pathSuffixes?.[index] ?? `[${index}]`}`,
+        });
     });
   }
 
@@ -225,22 +258,22 @@ class Comparison {
     about: { readonly place: MessagePosition; readonly what: 'literal' | 'variant' },
   ): void {
     const { place, what } = about;
-    const common = Math.min(first.length, second.length);
-    const moved = first.slice(0, common).findIndex((value, index) => value !== second[index]);
-    if (moved !== -1) {
-      const [one = '', other = ''] = [first[moved], second[moved]];
-      return this.#report(`${what}Moved`, place, { subject: one, first: one, second: other });
+    const commonLength = Math.min(first.length, second.length);
+    const firstMovedIndex = first.slice(0, commonLength).findIndex((value, index) => value !== second[index]);
+    if (firstMovedIndex !== -1) {
+      const [one = '', other = ''] = [first[firstMovedIndex], second[firstMovedIndex]];
+      return this.#reportDifference(`${what}Moved`, place, { subject: one, first: one, second: other });
     }
-    for (const value of second.slice(common))
-      this.#report(`${what}Added`, place, { subject: value, first: '', second: value });
-    for (const value of first.slice(common))
-      this.#report(`${what}Removed`, place, { subject: value, first: value, second: '' });
+    for (const value of second.slice(commonLength))
+      this.#reportDifference(`${what}Added`, place, { subject: value, first: '', second: value });
+    for (const value of first.slice(commonLength))
+      this.#reportDifference(`${what}Removed`, place, { subject: value, first: value, second: '' });
   }
 
-  #typeChanged(first: LayoutType, second: LayoutType, place: MessagePosition): void {
-    const one = this.#describeType(first, this.#firstTypes);
-    const other = this.#describeType(second, this.#secondTypes);
-    this.#report('typeChanged', place, { subject: place.path, first: one, second: other });
+  #reportTypeChange(first: LayoutType, second: LayoutType, place: MessagePosition): void {
+    const firstText = this.#describeType(first, this.#firstTypes);
+    const secondText = this.#describeType(second, this.#secondTypes);
+    this.#reportDifference('typeChanged', place, { subject: place.path, first: firstText, second: secondText });
   }
 
   /**
@@ -250,32 +283,32 @@ class Comparison {
    * contains itself, or that doubles in size with each reference.
    */
   #describeType(type: LayoutType, types: LayoutTypes, isPart = false): string {
-    const resolved = resolveReference(type, types);
-    if (resolved === undefined) return 'unknown';
-    if (resolved.kind === 'struct') return 'an object';
-    if (resolved.kind === 'union') return 'a union of objects';
-    if (isDescribed(resolved)) return 'a self-describing value';
+    const resolvedType = resolveReference(type, types);
+    if (resolvedType === undefined) return 'unknown';
+    if (resolvedType.kind === 'struct') return 'an object';
+    if (resolvedType.kind === 'union') return 'a union of objects';
+    if (isDescribed(resolvedType)) return 'a self-describing value';
     if (isPart && type.kind === 'reference')
-      return resolved.kind === 'literals' ? 'literals' : resolved.name.slice(0, MAX_SHOWN_NAME);
-    if (resolved.kind !== 'composite') return layoutText(resolved);
-    return `${resolved.name}(${resolved.parts.map((part) => this.#describeType(part, types, true)).join(', ')})`;
+      return resolvedType.kind === 'literals' ? 'literals' : resolvedType.name.slice(0, MAX_SHOWN_NAME);
+    if (resolvedType.kind !== 'composite') return layoutText(resolvedType);
+    return `${resolvedType.name}(${resolvedType.parts.map((part) => this.#describeType(part, types, true)).join(', ')})`;
   }
 
-  #tooLarge(place: MessagePosition): void {
+  #reportTooLarge(place: MessagePosition): void {
     if (this.#isTooLarge) return;
     this.#isTooLarge = true;
-    this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
+    this.#reportDifference('tooLarge', place, { subject: 'the definition', first: '', second: '' });
   }
 
-  #report(
+  #reportDifference(
     change: LayoutChange,
     place: MessagePosition,
     texts: { readonly subject: string; readonly first: string; readonly second: string },
   ): void {
     const { path, type, typePathLength = 0 } = place;
-    const within = path.slice(typePathLength).replace(/^\./u, '');
-    this.#steps++;
-    this.#differences.push({ change, path, type, within, ...texts });
+    const pathWithinType = path.slice(typePathLength).replace(/^\./u, '');
+    this.#stepCount++;
+    this.#differences.push({ change, path, type, within: pathWithinType, ...texts });
   }
 }
 
@@ -293,7 +326,7 @@ function fieldText(field: LayoutField): string {
   return `${field.name}${field.optional ? '?' : ''}`;
 }
 
-const EMPTY: LayoutType = { kind: 'struct', fields: [] };
+const EMPTY_STRUCT: LayoutType = { kind: 'struct', fields: [] };
 
 /** Integers with the same encoding, from the narrowest to the widest. */
 const INTEGER_FAMILIES: readonly (readonly string[])[] = [
@@ -320,9 +353,9 @@ const PATH_SUFFIXES: Readonly<Record<string, readonly string[]>> = {
  * The most work that one comparison may do, so that a layout from a peer cannot keep this process
  * busy. No real service definition comes near this limit.
  */
-const MAX_STEPS = 20_000;
+const MAX_COMPARISON_STEPS = 20_000;
 const CHARACTERS_PER_STEP = 32;
-const DESCRIBED_STEPS = 100;
+const DESCRIBED_TYPE_STEPS = 100;
 const MAX_SHOWN_NAME = 20;
 
 /** Receives the result of {@link compareFields}. */
@@ -339,9 +372,9 @@ interface FieldReport {
  * ones use the same bits.
  */
 function compareFields(first: readonly LayoutField[], second: readonly LayoutField[], report: FieldReport): void {
-  const sides = { first: new FieldList(first), second: new FieldList(second) };
-  compareRequired(sides, report);
-  compareOptional(sides, report);
+  const fieldLists = { first: new FieldList(first), second: new FieldList(second) };
+  compareRequiredFields(fieldLists, report);
+  compareOptionalFields(fieldLists, report);
 }
 
 class FieldList {
@@ -364,75 +397,77 @@ class FieldList {
   }
 }
 
-interface Sides {
+interface FieldListPair {
   readonly first: FieldList;
   readonly second: FieldList;
 }
 
-function compareRequired({ first, second }: Sides, report: FieldReport): void {
-  const renamed = renamedFields({ first, second });
+function compareRequiredFields({ first, second }: FieldListPair, report: FieldReport): void {
+  const fieldRenames = renamedFields({ first, second });
   let hasSameNames = true;
   for (const field of first.required) {
-    const other = second.requiredNames.get(field.name);
-    if (other) {
-      report.both(field, other);
+    const secondField = second.requiredNames.get(field.name);
+    if (secondField) {
+      report.both(field, secondField);
       continue;
     }
     hasSameNames = false;
-    const optional = second.optionalNames.get(field.name);
-    const renaming = renamed.get(field);
-    if (optional) report.differs('becameOptional', field, optional);
-    else if (renaming) report.differs('renamed', field, renaming);
+    const optionalField = second.optionalNames.get(field.name);
+    const renamedField = fieldRenames.get(field);
+    if (optionalField) report.differs('becameOptional', field, optionalField);
+    else if (renamedField) report.differs('renamed', field, renamedField);
     else report.differs('requiredRemoved', field, undefined);
   }
-  const newNames = new Set(renamed.values());
+  const renameTargets = new Set(fieldRenames.values());
   for (const field of second.required) {
-    if (first.requiredNames.has(field.name) || newNames.has(field)) continue;
+    if (first.requiredNames.has(field.name) || renameTargets.has(field)) continue;
     hasSameNames = false;
-    const optional = first.optionalNames.get(field.name);
-    if (optional) report.differs('becameRequired', optional, field);
+    const optionalField = first.optionalNames.get(field.name);
+    if (optionalField) report.differs('becameRequired', optionalField, field);
     else report.differs('requiredAdded', undefined, field);
   }
   if (!hasSameNames) return;
-  const moved = first.required.findIndex((field, index) => field.name !== second.required[index]?.name);
-  if (moved !== -1) report.differs('requiredMoved', first.required[moved], second.required[moved]);
+  const firstMovedIndex = first.required.findIndex((field, index) => field.name !== second.required[index]?.name);
+  if (firstMovedIndex !== -1)
+    report.differs('requiredMoved', first.required[firstMovedIndex], second.required[firstMovedIndex]);
 }
 
 /**
  * Finds the required fields that were renamed. A field counts as renamed if, at the same position,
  * each side has a name that the other side does not have at all.
  */
-function renamedFields({ first, second }: Sides): ReadonlyMap<LayoutField, LayoutField> {
-  const renamed = new Map<LayoutField, LayoutField>();
-  if (first.required.length !== second.required.length) return renamed;
+function renamedFields({ first, second }: FieldListPair): ReadonlyMap<LayoutField, LayoutField> {
+  const fieldRenames = new Map<LayoutField, LayoutField>();
+  if (first.required.length !== second.required.length) return fieldRenames;
   first.required.forEach((field, index) => {
-    const other = second.required[index] as LayoutField;
+    const secondField = second.required[index] as LayoutField;
     const isGone = !second.requiredNames.has(field.name) && !second.optionalNames.has(field.name);
-    const isNew = !first.requiredNames.has(other.name) && !first.optionalNames.has(other.name);
-    if (isGone && isNew) renamed.set(field, other);
+    const isNew = !first.requiredNames.has(secondField.name) && !first.optionalNames.has(secondField.name);
+    if (isGone && isNew) fieldRenames.set(field, secondField);
   });
-  return renamed;
+  return fieldRenames;
 }
 
-function compareOptional({ first, second }: Sides, report: FieldReport): void {
-  const common = Math.min(first.optionalSlots.length, second.optionalSlots.length);
-  for (let place = 0; place < common; place++) {
-    const one = first.optionalSlots[place] as LayoutField;
-    const other = second.optionalSlots[place] as LayoutField;
-    if (one.name !== other.name) {
+function compareOptionalFields({ first, second }: FieldListPair, report: FieldReport): void {
+  const commonLength = Math.min(first.optionalSlots.length, second.optionalSlots.length);
+  for (let slotIndex = 0; slotIndex < commonLength; slotIndex++) {
+    const firstField = first.optionalSlots[slotIndex] as LayoutField;
+    const secondField = second.optionalSlots[slotIndex] as LayoutField;
+    if (firstField.name !== secondField.name) {
       // Stop at the first mismatch, because all later fields are displaced too. If the cause is a
-      // field that became required or optional, `compareRequired` has already reported it.
-      if (!isRequiredIn(second, one) && !isRequiredIn(first, other)) report.differs('optionalMoved', one, other);
+      // field that became required or optional, `compareRequiredFields` has already reported it.
+      if (!isRequiredIn(second, firstField) && !isRequiredIn(first, secondField))
+        report.differs('optionalMoved', firstField, secondField);
       return;
     }
-    if (!one.isReserved && other.isReserved) report.differs('optionalRemoved', one, other);
-    if (one.isReserved && !other.isReserved) report.differs('optionalRestored', one, other);
-    report.both(one, other);
+    if (!firstField.isReserved && secondField.isReserved) report.differs('optionalRemoved', firstField, secondField);
+    if (firstField.isReserved && !secondField.isReserved) report.differs('optionalRestored', firstField, secondField);
+    report.both(firstField, secondField);
   }
-  for (const field of first.optionalSlots.slice(common)) {
+  for (const field of first.optionalSlots.slice(commonLength)) {
     if (!field.isReserved && !second.requiredNames.has(field.name)) report.differs('optionalRemoved', field, undefined);
   }
-  for (const field of second.optionalSlots.slice(common)) {
+  for (const field of second.optionalSlots.slice(commonLength)) {
     if (!field.isReserved && !first.requiredNames.has(field.name)) report.differs('optionalAdded', undefined, field);
   }
 }

@@ -97,10 +97,10 @@ export function resolveReference(
   type: LayoutType,
   types: LayoutTypes,
 ): Exclude<LayoutType, { kind: 'reference' }> | undefined {
-  let current: LayoutType | undefined = type;
-  for (let steps = 0; current?.kind === 'reference'; steps++)
-    current = steps < MAX_REFERENCE_CHAIN ? types.get(current.name) : undefined;
-  return current;
+  let currentType: LayoutType | undefined = type;
+  for (let steps = 0; currentType?.kind === 'reference'; steps++)
+    currentType = steps < MAX_REFERENCE_CHAIN ? types.get(currentType.name) : undefined;
+  return currentType;
 }
 
 /**
@@ -108,7 +108,7 @@ export function resolveReference(
  * are visited in the order in which they appear in the type's text.
  */
 export function renameReferences(type: LayoutType, rename: (name: string) => string): LayoutType {
-  const renameIn = (fields: readonly LayoutField[]): readonly LayoutField[] =>
+  const renameInFields = (fields: readonly LayoutField[]): readonly LayoutField[] =>
     fields.map((field) => ({ ...field, type: renameReferences(field.type, rename) }));
   switch (type.kind) {
     case 'reference':
@@ -116,9 +116,9 @@ export function renameReferences(type: LayoutType, rename: (name: string) => str
     case 'composite':
       return { ...type, parts: type.parts.map((part) => renameReferences(part, rename)) };
     case 'struct':
-      return { kind: 'struct', fields: renameIn(type.fields) };
+      return { kind: 'struct', fields: renameInFields(type.fields) };
     case 'union':
-      return { ...type, variants: type.variants.map(({ tag, fields }) => ({ tag, fields: renameIn(fields) })) };
+      return { ...type, variants: type.variants.map(({ tag, fields }) => ({ tag, fields: renameInFields(fields) })) };
     default:
       return type;
   }
@@ -137,22 +137,24 @@ const MAX_REFERENCE_CHAIN = 8;
  */
 export function layoutText(type: LayoutType, style: LayoutStyle = 'compact'): string {
   const comma = style === 'compact' ? ',' : ', ';
-  const bar = style === 'compact' ? '|' : ' | ';
+  const unionSeparator = style === 'compact' ? '|' : ' | ';
   switch (type.kind) {
     case 'scalar':
       return type.name;
     case 'literals':
-      return type.values.map((value) => literalText(value, style)).join(bar);
+      return type.values.map((value) => literalText(value, style)).join(unionSeparator);
     case 'composite':
       return `${type.name}(${type.parts.map((part) => layoutText(part, style)).join(comma)})`;
     case 'struct':
       return fieldsText(type.fields, style);
     case 'union': {
-      const variants = type.variants.map(({ tag, fields }) => `${literalText(tag, style)}${fieldsText(fields, style)}`);
-      return `<${nameText(type.discriminant)}:${variants.join(bar)}>`;
+      const variantTexts = type.variants.map(
+        ({ tag, fields }) => `${literalText(tag, style)}${fieldsText(fields, style)}`,
+      );
+      return `<${nameText(type.discriminant)}:${variantTexts.join(unionSeparator)}>`;
     }
     case 'reference':
-      return `#${REFERENCE.test(type.name) ? type.name : nameText(type.name)}`;
+      return `#${SHAPE_INDEX_PATTERN.test(type.name) ? type.name : nameText(type.name)}`;
   }
 }
 
@@ -186,7 +188,7 @@ function literalText(value: LayoutLiteral, style: LayoutStyle): string {
 }
 
 function nameText(name: string): string {
-  return LAYOUT_NAME.test(name) ? name : JSON.stringify(name);
+  return LAYOUT_NAME_PATTERN.test(name) ? name : JSON.stringify(name);
 }
 
 /** Text that needs no escapes within single quotes. */
@@ -196,10 +198,10 @@ const UNESCAPED_TEXT = /^[^'"\\\p{C}]*$/u;
  * Matches a numeric reference, which needs no quotes. Layouts that are sent between programs refer
  * to types by number instead of by name.
  */
-const REFERENCE = /^\d+$/u;
+const SHAPE_INDEX_PATTERN = /^\d+$/u;
 
 /** Names that need no quotes. */
-const LAYOUT_NAME = /^[A-Za-z_$][\w$]*$/u;
+const LAYOUT_NAME_PATTERN = /^[A-Za-z_$][\w$]*$/u;
 
 /**
  * Thrown when a text is not a valid layout. Such a text can come from a peer, or from a file that
@@ -226,25 +228,25 @@ export function readLayoutField(text: string): LayoutField {
 }
 
 class LayoutReader {
-  readonly #text: string;
+  readonly #sourceText: string;
   #position = 0;
 
   constructor(text: string) {
-    this.#text = text;
+    this.#sourceText = text;
   }
 
   type(depth: number): LayoutType {
     if (depth > MAX_LAYOUT_DEPTH) this.#fail(`no more than ${MAX_LAYOUT_DEPTH} levels`);
     if (this.#consume('#')) return { kind: 'reference', name: this.#nameOrNumber() };
-    if (this.#consume('{')) return { kind: 'struct', fields: this.#fields(depth) };
-    if (this.#consume('<')) return this.#union(depth);
-    const literal = this.#literal();
+    if (this.#consume('{')) return { kind: 'struct', fields: this.#readFields(depth) };
+    if (this.#consume('<')) return this.#readUnion(depth);
+    const literal = this.#readLiteral();
     if (literal !== undefined) {
-      const values = [literal];
-      while (this.#consume('|')) values.push(this.#literal() ?? this.#fail('a literal'));
-      return { kind: 'literals', values };
+      const literalValues = [literal];
+      while (this.#consume('|')) literalValues.push(this.#readLiteral() ?? this.#fail('a literal'));
+      return { kind: 'literals', values: literalValues };
     }
-    const name = this.#match(NAME)?.[0] ?? this.#fail('a type');
+    const name = this.#match(NAME_PATTERN)?.[0] ?? this.#fail('a type');
     if (!this.#consume('(')) return { kind: 'scalar', name };
     const parts: LayoutType[] = [];
     if (!this.#consume(')')) {
@@ -257,7 +259,7 @@ class LayoutReader {
 
   field(depth: number): LayoutField {
     const isReserved = this.#consume('-');
-    const name = this.#name();
+    const name = this.#readName();
     const optional = this.#consume('?');
     this.#expect(':');
     return { name, type: this.type(depth + 1), optional, isReserved };
@@ -265,10 +267,10 @@ class LayoutReader {
 
   end(): void {
     this.#skipSpaces();
-    if (this.#position < this.#text.length) this.#fail('the end');
+    if (this.#position < this.#sourceText.length) this.#fail('the end');
   }
 
-  #fields(depth: number): LayoutField[] {
+  #readFields(depth: number): LayoutField[] {
     const fields: LayoutField[] = [];
     if (this.#consume('}')) return fields;
     do fields.push(this.field(depth));
@@ -277,37 +279,39 @@ class LayoutReader {
     return fields;
   }
 
-  #union(depth: number): LayoutType {
-    const discriminant = this.#name();
+  #readUnion(depth: number): LayoutType {
+    const discriminant = this.#readName();
     this.#expect(':');
     const variants: LayoutVariant[] = [];
     do {
-      const tag = this.#literal() ?? this.#fail('a literal');
+      const tag = this.#readLiteral() ?? this.#fail('a literal');
       this.#expect('{');
-      variants.push({ tag, fields: this.#fields(depth) });
+      variants.push({ tag, fields: this.#readFields(depth) });
     } while (this.#consume('|'));
     this.#expect('>');
     return { kind: 'union', discriminant, variants };
   }
 
-  #literal(): LayoutLiteral | undefined {
-    const text = this.#match(STRING)?.[0];
-    if (text !== undefined) return this.#unquote(text);
-    const number = this.#match(NUMBER);
-    if (number && number[0].length > MAX_NUMBER_LENGTH)
+  #readLiteral(): LayoutLiteral | undefined {
+    const quotedString = this.#match(STRING_PATTERN)?.[0];
+    if (quotedString !== undefined) return this.#unquote(quotedString);
+    const numberMatch = this.#match(NUMBER_PATTERN);
+    if (numberMatch && numberMatch[0].length > MAX_NUMBER_LENGTH)
       this.#fail(`a number of at most ${MAX_NUMBER_LENGTH} characters`);
-    if (number) return number[1] === 'n' ? BigInt(number[0].slice(0, -1)) : Number(number[0]);
-    const boolean = this.#match(BOOLEAN)?.[0];
-    return boolean === undefined ? undefined : boolean === 'true';
+    if (numberMatch) return numberMatch[1] === 'n' ? BigInt(numberMatch[0].slice(0, -1)) : Number(numberMatch[0]);
+    const booleanText = this.#match(BOOLEAN_PATTERN)?.[0];
+    return booleanText === undefined ? undefined : booleanText === 'true';
   }
 
-  #name(): string {
-    const quoted = this.#match(STRING)?.[0];
-    return quoted === undefined ? (this.#match(NAME)?.[0] ?? this.#fail('a name')) : this.#unquote(quoted);
+  #readName(): string {
+    const quotedName = this.#match(STRING_PATTERN)?.[0];
+    return quotedName === undefined
+      ? (this.#match(NAME_PATTERN)?.[0] ?? this.#fail('a name'))
+      : this.#unquote(quotedName);
   }
 
   #nameOrNumber(): string {
-    return this.#match(/\d+/uy)?.[0] ?? this.#name();
+    return this.#match(/\d+/uy)?.[0] ?? this.#readName();
   }
 
   #unquote(text: string): string {
@@ -322,7 +326,7 @@ class LayoutReader {
 
   #consume(character: string): boolean {
     this.#skipSpaces();
-    if (this.#text[this.#position] !== character) return false;
+    if (this.#sourceText[this.#position] !== character) return false;
     this.#position++;
     return true;
   }
@@ -334,19 +338,19 @@ class LayoutReader {
   #match(pattern: RegExp): RegExpExecArray | undefined {
     this.#skipSpaces();
     pattern.lastIndex = this.#position;
-    const match = pattern.exec(this.#text) ?? undefined;
+    const match = pattern.exec(this.#sourceText) ?? undefined;
     if (match) this.#position += match[0].length;
     return match;
   }
 
   #skipSpaces(): void {
-    while (this.#text[this.#position] === ' ') this.#position++;
+    while (this.#sourceText[this.#position] === ' ') this.#position++;
   }
 
   #fail(expected: string): never {
-    const found = this.#text.slice(this.#position, this.#position + 20);
+    const upcomingText = this.#sourceText.slice(this.#position, this.#position + 20);
     throw new LayoutSyntaxError(
-      `expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(found)}`,
+      `expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(upcomingText)}`,
     );
   }
 }
@@ -364,8 +368,8 @@ export const MAX_LAYOUT_DEPTH = 200;
  */
 const MAX_NUMBER_LENGTH = 100;
 
-const NAME = /[A-Za-z_$][\w$]*/uy;
+const NAME_PATTERN = /[A-Za-z_$][\w$]*/uy;
 /** Matches a JSON string, or a string in single quotes that has no escapes. */
-const STRING = /"(?:[^"\\]|\\.)*"|'[^'"\\\p{C}]*'/uy;
-const NUMBER = /-?\d+(?:(n)\b|(?:\.\d+)?(?:e[+-]?\d+)?)/uy;
-const BOOLEAN = /(?:true|false)\b/uy;
+const STRING_PATTERN = /"(?:[^"\\]|\\.)*"|'[^'"\\\p{C}]*'/uy;
+const NUMBER_PATTERN = /-?\d+(?:(n)\b|(?:\.\d+)?(?:e[+-]?\d+)?)/uy;
+const BOOLEAN_PATTERN = /(?:true|false)\b/uy;

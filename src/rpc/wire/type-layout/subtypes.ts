@@ -37,17 +37,17 @@ class SubtypeCheck {
    * assumed to be compatible while it is still being compared.
    */
   readonly #cachedResults = new Map<string, boolean>();
-  readonly #conflict: UnionConflict | undefined;
-  #steps = 0;
+  readonly #unionConflict: UnionConflict | undefined;
+  #stepCount = 0;
 
   constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes, conflict: UnionConflict | undefined) {
-    this.#conflict = conflict;
+    this.#unionConflict = conflict;
     this.#receiverTypes = receiverTypes;
     this.#senderTypes = senderTypes;
   }
 
   accepts(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
-    if (++this.#steps > MAX_SUBTYPE_STEPS || depth > MAX_SUBTYPE_DEPTH) return false;
+    if (++this.#stepCount > MAX_SUBTYPE_STEPS || depth > MAX_SUBTYPE_DEPTH) return false;
     if (receiver.kind !== 'reference' || sender.kind !== 'reference')
       return this.#acceptsResolved(receiver, sender, depth);
     const key = JSON.stringify([receiver.name, sender.name]);
@@ -57,20 +57,23 @@ class SubtypeCheck {
   }
 
   #acceptsResolved(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
-    const accepted = resolveReference(receiver, this.#receiverTypes);
-    const sent = resolveReference(sender, this.#senderTypes);
-    if (accepted === undefined || sent === undefined) return false;
-    const sentMembers = unionMembers(sent);
+    const acceptedType = resolveReference(receiver, this.#receiverTypes);
+    const sentType = resolveReference(sender, this.#senderTypes);
+    if (acceptedType === undefined || sentType === undefined) return false;
+    const sentMembers = unionMembers(sentType);
     if (
-      isDescribed(sent) &&
-      this.#conflict?.(allMembers(accepted, this.#receiverTypes), allMembers(sent, this.#senderTypes))
+      isDescribed(sentType) &&
+      this.#unionConflict?.(allMembers(acceptedType, this.#receiverTypes), allMembers(sentType, this.#senderTypes))
     )
       return false;
     if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
-    const members = unionMembers(accepted);
-    if (members === undefined) return this.#acceptsNonUnion(accepted, sent, depth + 1);
-    const match = members.find((member) => this.accepts(member, sender, depth + 1));
-    return match !== undefined && (sent.kind !== 'struct' || !this.#refusesOptional(members, match, sent, depth + 1));
+    const acceptedMembers = unionMembers(acceptedType);
+    if (acceptedMembers === undefined) return this.#acceptsNonUnion(acceptedType, sentType, depth + 1);
+    const matchingMember = acceptedMembers.find((member) => this.accepts(member, sender, depth + 1));
+    return (
+      matchingMember !== undefined &&
+      (sentType.kind !== 'struct' || !this.#refusesOptional(acceptedMembers, matchingMember, sentType, depth + 1))
+    );
   }
 
   /**
@@ -81,21 +84,22 @@ class SubtypeCheck {
   #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
     const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {
       const fields = objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;
-      this.#steps += 1 + (fields?.size ?? 0);
+      this.#stepCount += 1 + (fields?.size ?? 0);
       return fields;
     };
     const keptFields = fieldsOf(match);
-    const required = sent.fields.filter(({ optional }) => !optional);
+    const requiredFields = sent.fields.filter(({ optional }) => !optional);
     return sent.fields.some((field) => {
       if (!field.optional || field.isReserved || keptFields?.has(field.name) !== false) return false;
-      if (this.#steps > MAX_SUBTYPE_STEPS) return true;
+      if (this.#stepCount > MAX_SUBTYPE_STEPS) return true;
       const acceptsFields = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
         this.accepts(member, { ...sent, fields }, depth);
       const intendedMembers = members.filter(
-        (member) => acceptsFields(member, required) && fieldsOf(member)?.has(field.name),
+        (member) => acceptsFields(member, requiredFields) && fieldsOf(member)?.has(field.name),
       );
       return (
-        intendedMembers.length > 0 && !intendedMembers.some((member) => acceptsFields(member, [...required, field]))
+        intendedMembers.length > 0 &&
+        !intendedMembers.some((member) => acceptsFields(member, [...requiredFields, field]))
       );
     });
   }
@@ -105,7 +109,7 @@ class SubtypeCheck {
       const name = sent.kind === 'literals' ? typeof sent.values[0] : sent.kind === 'scalar' ? sent.name : '';
       return (
         name === accepted.name ||
-        WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(accepted.name))
+        WIDENING_CHAINS.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(accepted.name))
       );
     }
     if (accepted.kind === 'literals') return sent.kind === 'literals' && accepted.values[0] === sent.values[0];
@@ -120,20 +124,20 @@ class SubtypeCheck {
   }
 
   #acceptsObject(accepted: ObjectParts, sent: ObjectParts, depth: number): boolean {
-    this.#steps += accepted.fields.size + sent.fields.size;
+    this.#stepCount += accepted.fields.size + sent.fields.size;
     for (const { name, type, optional } of accepted.fields.values()) {
-      const field = sent.fields.get(name);
-      if (!optional && field?.optional !== false) return false;
-      const sentType = field?.type ?? sent.rest;
+      const sentField = sent.fields.get(name);
+      if (!optional && sentField?.optional !== false) return false;
+      const sentType = sentField?.type ?? sent.rest;
       if (sentType !== undefined && !this.accepts(type, sentType, depth)) return false;
     }
     const { rest } = accepted;
-    const others = [...sent.fields.values()].filter(({ name }) => !accepted.fields.has(name));
-    if (rest === undefined) return sent.rest === undefined && others.every(({ optional }) => optional);
+    const extraSentFields = [...sent.fields.values()].filter(({ name }) => !accepted.fields.has(name));
+    if (rest === undefined) return sent.rest === undefined && extraSentFields.every(({ optional }) => optional);
     const isJson = rest.kind === 'scalar' && rest.name === 'json';
     return (
       isJson ||
-      [...others.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) =>
+      [...extraSentFields.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) =>
         this.accepts(rest, type, depth),
       )
     );
@@ -155,8 +159,8 @@ function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
   }
   if (type.kind !== 'composite') return undefined;
   if (type.name === 'choice' || type.name === 'anyOf') return type.parts;
-  const absent = type.name === 'nullable' ? 'null' : type.name === 'undefinable' ? 'undefined' : undefined;
-  return absent === undefined ? undefined : [...type.parts, { kind: 'scalar', name: absent }];
+  const absentTypeName = type.name === 'nullable' ? 'null' : type.name === 'undefinable' ? 'undefined' : undefined;
+  return absentTypeName === undefined ? undefined : [...type.parts, { kind: 'scalar', name: absentTypeName }];
 }
 
 /**
@@ -181,17 +185,18 @@ interface ObjectParts {
 }
 
 function objectParts(type: LayoutType): ObjectParts | undefined {
-  const [known, rest] = type.kind === 'composite' && type.name === 'open' ? type.parts : [type];
-  if (known?.kind === 'composite' && known.name === 'record') return { fields: new Map(), rest: known.parts[0] };
-  if (known?.kind !== 'struct') return undefined;
+  const [declaredPart, restType] = type.kind === 'composite' && type.name === 'open' ? type.parts : [type];
+  if (declaredPart?.kind === 'composite' && declaredPart.name === 'record')
+    return { fields: new Map(), rest: declaredPart.parts[0] };
+  if (declaredPart?.kind !== 'struct') return undefined;
   return {
-    fields: new Map(known.fields.filter(({ isReserved }) => !isReserved).map((field) => [field.name, field])),
-    rest,
+    fields: new Map(declaredPart.fields.filter(({ isReserved }) => !isReserved).map((field) => [field.name, field])),
+    rest: restType,
   };
 }
 
 /** Chains of scalar types, in which each type accepts all values of the types before it. */
-const WIDENING: readonly (readonly string[])[] = [
+const WIDENING_CHAINS: readonly (readonly string[])[] = [
   ['int8', 'int16', 'int32', 'float32', 'number', 'json'],
   ['uint8', 'uint16', 'uint32', 'float32', 'number', 'json'],
   ['int64', 'bigint'],

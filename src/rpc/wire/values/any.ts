@@ -51,7 +51,7 @@ export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = '
  * Decodes a value that {@link writeAny} wrote. If `mapBytes` is given, each decoded `Uint8Array` is
  * replaced by that function's result.
  */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: BytesMapper): unknown {
   return readValue(reader, new MessageState(kinds, mapBytes));
 }
 
@@ -66,12 +66,12 @@ export class AnyCodec {
     writeValue(writer, value, new MessageState('all', undefined, this.#keyCache));
   }
 
-  read(reader: ByteReader, mapBytes?: MapBytes): unknown {
+  read(reader: ByteReader, mapBytes?: BytesMapper): unknown {
     return readValue(reader, new MessageState('all', mapBytes, this.#keyCache));
   }
 }
 
-type MapBytes = (bytes: Uint8Array) => Uint8Array;
+type BytesMapper = (bytes: Uint8Array) => Uint8Array;
 
 /**
  * The state of encoding or decoding one message. It holds the recently used key lists, which the
@@ -79,7 +79,7 @@ type MapBytes = (bytes: Uint8Array) => Uint8Array;
  */
 class MessageState {
   readonly kinds: AnyKinds;
-  readonly mapBytes: MapBytes | undefined;
+  readonly mapBytes: BytesMapper | undefined;
   readonly keyCache: KeyListCache | undefined;
   depth = 0;
   /** The number of key lists that the message has contained so far. */
@@ -98,7 +98,7 @@ class MessageState {
   /** The number of key lists that were added since `#ObjectFactory` was created. */
   #listsSinceFactory = 0;
 
-  constructor(kinds: AnyKinds, mapBytes?: MapBytes, keyCache?: KeyListCache) {
+  constructor(kinds: AnyKinds, mapBytes?: BytesMapper, keyCache?: KeyListCache) {
     this.keyCache = keyCache;
     this.kinds = kinds;
     this.mapBytes = mapBytes;
@@ -109,12 +109,12 @@ class MessageState {
    * are in use, the oldest list is replaced.
    */
   add(keys: readonly string[]): number {
-    const slot = this.#nextSlot;
+    const keyListSlot = this.#nextSlot;
     this.listCount++;
-    this.#recentKeyLists[slot] = keys;
-    this.#nextSlot = (slot + 1) % MAX_KEY_LISTS;
+    this.#recentKeyLists[keyListSlot] = keys;
+    this.#nextSlot = (keyListSlot + 1) % MAX_KEY_LISTS;
     if (++this.#listsSinceFactory === KEY_LISTS_PER_FACTORY) this.#ObjectFactory = undefined;
-    return slot;
+    return keyListSlot;
   }
 
   /**
@@ -151,21 +151,21 @@ class MessageState {
 function writeValue(writer: ByteWriter, value: unknown, state: MessageState): void {
   switch (typeof value) {
     case 'string':
-      writer.writeUint8(TEXT);
+      writer.writeUint8(TEXT_KIND);
       writeText(writer, value);
       return;
     case 'number':
       return writeAnyNumber(writer, value);
     case 'boolean':
-      return writer.writeUint8(value ? TRUE : FALSE);
+      return writer.writeUint8(value ? TRUE_KIND : FALSE_KIND);
     case 'object':
-      return value === null ? writer.writeUint8(NULL) : writeObject(writer, value, state);
+      return value === null ? writer.writeUint8(NULL_KIND) : writeObject(writer, value, state);
     default:
   }
   if (state.kinds === 'json') throw mismatch(value, 'a JSON value');
-  if (value === undefined) return writer.writeUint8(UNDEFINED);
+  if (value === undefined) return writer.writeUint8(UNDEFINED_KIND);
   if (typeof value !== 'bigint') throw mismatch(value, 'plain data');
-  writer.writeUint8(BIGINT);
+  writer.writeUint8(BIGINT_KIND);
   if (!writeBigint(writer, value)) throw mismatch(value, 'a bigint');
 }
 
@@ -175,10 +175,10 @@ function writeValue(writer: ByteWriter, value: unknown, state: MessageState): vo
  */
 function writeAnyNumber(writer: ByteWriter, value: number): void {
   if (value >>> 0 === value && !Object.is(value, -0)) {
-    writer.writeUint8(INTEGER);
+    writer.writeUint8(INTEGER_KIND);
     writer.writeVarint(value);
   } else {
-    writer.writeUint8(NUMBER);
+    writer.writeUint8(NUMBER_KIND);
     writer.writeFloat64(value);
   }
 }
@@ -186,7 +186,7 @@ function writeAnyNumber(writer: ByteWriter, value: number): void {
 function writeObject(writer: ByteWriter, value: object, state: MessageState): void {
   checkWriteDepth(++state.depth);
   if (Array.isArray(value)) {
-    writer.writeUint8(LIST);
+    writer.writeUint8(LIST_KIND);
     writeItems(writer, value, state);
   } else if (isRecord(value)) {
     writeRecord(writer, value as Readonly<Record<string, unknown>>, state);
@@ -211,14 +211,14 @@ function writeItems(writer: ByteWriter, items: readonly unknown[], state: Messag
 function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown>>, state: MessageState): void {
   let keys = Object.keys(record);
   if (state.kinds === 'json') keys = keys.filter((key) => record[key] !== undefined);
-  const slot = state.find(keys);
-  if (slot === -1) {
-    writer.writeUint8(RECORD);
+  const keyListSlot = state.find(keys);
+  if (keyListSlot === -1) {
+    writer.writeUint8(RECORD_KIND);
     if (state.keyCache) state.keyCache.write(writer, state.listCount, keys);
     else writeKeys(writer, keys);
     state.add(keys);
   } else {
-    writer.writeUint8(REUSED_KEYS + slot);
+    writer.writeUint8(REUSED_KEYS_KIND + keyListSlot);
   }
   for (const key of keys) {
     try {
@@ -240,68 +240,68 @@ function writeKeys(writer: ByteWriter, keys: readonly string[]): void {
 function writeInstance(writer: ByteWriter, value: object, state: MessageState): void {
   const arrayName = typedArrayNameOf(value);
   if (isBytes(value)) {
-    writer.writeUint8(BYTES);
+    writer.writeUint8(BYTES_KIND);
     writer.writeBytes(value);
   } else if (arrayName !== undefined) {
-    writer.writeUint8(TYPED_ARRAY + TYPED_ARRAY_NAMES.indexOf(arrayName));
+    writer.writeUint8(FIRST_TYPED_ARRAY_KIND + TYPED_ARRAY_NAMES.indexOf(arrayName));
     writeTypedArray(writer, value, arrayName);
   } else if (isSetObject(value)) {
-    writer.writeUint8(SET);
+    writer.writeUint8(SET_KIND);
     writeItems(writer, [...value], state);
   } else if (isMapObject(value)) {
-    writer.writeUint8(MAP);
+    writer.writeUint8(MAP_KIND);
     writeItems(writer, [...value.keys()], state);
     writeItems(writer, [...value.values()], state);
   } else {
-    writer.writeUint8(DATE);
+    writer.writeUint8(DATE_KIND);
     if (!writeDate(writer, value)) throw mismatch(value, 'plain data');
   }
 }
 
 function readValue(reader: ByteReader, state: MessageState): unknown {
-  const kind = reader.readUint8();
-  switch (kind) {
-    case NULL:
+  const valueKind = reader.readUint8();
+  switch (valueKind) {
+    case NULL_KIND:
       return null;
-    case FALSE:
+    case FALSE_KIND:
       return false;
-    case TRUE:
+    case TRUE_KIND:
       return true;
-    case NUMBER:
+    case NUMBER_KIND:
       return reader.readFloat64();
-    case INTEGER:
+    case INTEGER_KIND:
       return reader.readVarint();
-    case TEXT:
+    case TEXT_KIND:
       return readText(reader);
     default:
   }
-  if (state.kinds === 'json' && kind > RECORD && kind < REUSED_KEYS)
-    throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
-  if (kind === UNDEFINED) return undefined;
-  if (kind === BIGINT) return readBigint(reader);
+  if (state.kinds === 'json' && valueKind > RECORD_KIND && valueKind < REUSED_KEYS_KIND)
+    throw new MalformedBytesError(`a JSON value has no kind ${valueKind}`);
+  if (valueKind === UNDEFINED_KIND) return undefined;
+  if (valueKind === BIGINT_KIND) return readBigint(reader);
   checkReadDepth(++state.depth);
-  const value = readObject(reader, kind, state);
+  const value = readObject(reader, valueKind, state);
   state.depth--;
   return value;
 }
 
 function readObject(reader: ByteReader, kind: number, state: MessageState): unknown {
-  if (kind >= REUSED_KEYS) return readRecord(reader, kind - REUSED_KEYS, state);
+  if (kind >= REUSED_KEYS_KIND) return readRecord(reader, kind - REUSED_KEYS_KIND, state);
   switch (kind) {
-    case LIST:
+    case LIST_KIND:
       return readItems(reader, state);
-    case RECORD:
+    case RECORD_KIND:
       return readRecord(reader, readKeys(reader, state), state);
-    case BYTES:
+    case BYTES_KIND:
       return state.mapBytes ? state.mapBytes(readBytes(reader)) : readBytes(reader);
-    case DATE:
+    case DATE_KIND:
       return readDate(reader);
-    case SET:
+    case SET_KIND:
       return readSet(reader, state);
-    case MAP:
+    case MAP_KIND:
       return readMap(reader, state);
     default: {
-      const arrayName = TYPED_ARRAY_NAMES[kind - TYPED_ARRAY];
+      const arrayName = TYPED_ARRAY_NAMES[kind - FIRST_TYPED_ARRAY_KIND];
       if (arrayName === undefined) throw new MalformedBytesError(`a value has no kind ${kind}`);
       return readTypedArray(reader, arrayName);
     }
@@ -309,9 +309,9 @@ function readObject(reader: ByteReader, kind: number, state: MessageState): unkn
 }
 
 function readItems(reader: ByteReader, state: MessageState): unknown[] {
-  const count = reader.readCount();
-  const items = new Array<unknown>(count);
-  for (let i = 0; i < count; i++) items[i] = readValue(reader, state);
+  const itemCount = reader.readCount();
+  const items = new Array<unknown>(itemCount);
+  for (let i = 0; i < itemCount; i++) items[i] = readValue(reader, state);
   return items;
 }
 
@@ -319,19 +319,19 @@ function readItems(reader: ByteReader, state: MessageState): unknown[] {
 function readKeys(reader: ByteReader, state: MessageState): number {
   const { keyCache, kinds, listCount } = state;
   const { keys, recordMemory, hasSpecialKey } = keyCache ? keyCache.read(reader, listCount) : decodeKeys(reader, kinds);
-  const slot = state.add(keys);
-  state.costs[slot] = recordMemory;
+  const keyListSlot = state.add(keys);
+  state.costs[keyListSlot] = recordMemory;
   if (hasSpecialKey) state.hasSpecialKeys = true;
-  return slot;
+  return keyListSlot;
 }
 
 function decodeKeys(reader: ByteReader, kinds: AnyKinds): KeyList {
-  const count = reader.readCount(2);
+  const keyCount = reader.readCount(2);
   // Charge the decode budget for the hidden class that V8 creates for each new key. The charge is
   // capped, because V8 stores an object with many keys as a hash table instead.
-  reader.take(Math.min(count, 2 * FAST_KEYS) * ENTRY_MEMORY);
-  const keys = new Array<string>(count);
-  for (let i = 0; i < count; i++) keys[i] = readText(reader);
+  reader.take(Math.min(keyCount, 2 * MAX_FAST_RECORD_KEYS) * ENTRY_MEMORY);
+  const keys = new Array<string>(keyCount);
+  for (let i = 0; i < keyCount; i++) keys[i] = readText(reader);
   for (const key of keys) checkKey(key);
   return {
     keys,
@@ -355,24 +355,24 @@ function readRecord(reader: ByteReader, slot: number, state: MessageState): Reco
  * handler may convert the value to JSON, which repeats them.
  */
 function costOfRecord(keys: readonly string[], kinds: AnyKinds): number {
-  const fieldMemory = keys.length > FAST_KEYS ? SLOW_FIELD_MEMORY : FAST_FIELD_MEMORY;
-  let bytes = RECORD_MEMORY;
-  let hasTable = false;
-  let lowest = Number.POSITIVE_INFINITY;
-  let highest = 0;
+  const fieldMemory = keys.length > MAX_FAST_RECORD_KEYS ? SLOW_FIELD_MEMORY : FAST_FIELD_MEMORY;
+  let memoryBytes = RECORD_MEMORY_BYTES;
+  let hasIndexTable = false;
+  let lowestIndex = Number.POSITIVE_INFINITY;
+  let highestIndex = 0;
   for (const key of keys) {
-    const isSmall = isSmallIndex(key);
-    const isInTable = isSmall || isLargeIndex(key) || key === '__proto__';
-    bytes += key.length + (isInTable ? SLOW_FIELD_MEMORY : fieldMemory);
-    hasTable ||= isInTable;
-    if (!isSmall) continue;
-    lowest = Math.min(lowest, Number(key));
-    highest = Math.max(highest, Number(key));
+    const isSmallIndexKey = isSmallIndex(key);
+    const isInTable = isSmallIndexKey || isLargeIndex(key) || key === '__proto__';
+    memoryBytes += key.length + (isInTable ? SLOW_FIELD_MEMORY : fieldMemory);
+    hasIndexTable ||= isInTable;
+    if (!isSmallIndexKey) continue;
+    lowestIndex = Math.min(lowestIndex, Number(key));
+    highestIndex = Math.max(highestIndex, Number(key));
   }
   // A schema copies the object when it validates it. For small integer keys, V8 gives the copy an
   // array with a slot for every index up to the highest key.
-  const copied = kinds === 'all' && lowest < MAX_INDEX_GAP ? highest * SLOT_MEMORY : 0;
-  return bytes + (hasTable ? INDEX_MEMORY : 0) + copied;
+  const arrayCopyBytes = kinds === 'all' && lowestIndex < MAX_INDEX_GAP ? highestIndex * SLOT_MEMORY_BYTES : 0;
+  return memoryBytes + (hasIndexTable ? INDEX_MEMORY : 0) + arrayCopyBytes;
 }
 
 function readSet(reader: ByteReader, state: MessageState): Set<unknown> {
@@ -400,34 +400,34 @@ function readMap(reader: ByteReader, state: MessageState): Map<unknown, unknown>
  */
 function checkKeys(reader: ByteReader, keys: readonly unknown[]): void {
   reader.take((keys.length + 4) * SET_ITEM_MEMORY);
-  const collisions = watchCollisions(reader, keys.length);
-  if (collisions) for (const key of keys) collisions.check(key);
+  const collisionWatcher = watchCollisions(reader, keys.length);
+  if (collisionWatcher) for (const key of keys) collisionWatcher.check(key);
 }
 
-const NULL = 0;
-const FALSE = 1;
-const TRUE = 2;
-const NUMBER = 3;
-const INTEGER = 4;
-const TEXT = 5;
-const LIST = 6;
-const RECORD = 7;
-const UNDEFINED = 8;
-const BIGINT = 9;
-const BYTES = 10;
-const DATE = 11;
-const SET = 12;
-const MAP = 13;
+const NULL_KIND = 0;
+const FALSE_KIND = 1;
+const TRUE_KIND = 2;
+const NUMBER_KIND = 3;
+const INTEGER_KIND = 4;
+const TEXT_KIND = 5;
+const LIST_KIND = 6;
+const RECORD_KIND = 7;
+const UNDEFINED_KIND = 8;
+const BIGINT_KIND = 9;
+const BYTES_KIND = 10;
+const DATE_KIND = 11;
+const SET_KIND = 12;
+const MAP_KIND = 13;
 /**
  * The first kind byte for typed arrays. The index of the array's class in `TYPED_ARRAY_NAMES` is
  * added to it.
  */
-const TYPED_ARRAY = 32;
+const FIRST_TYPED_ARRAY_KIND = 32;
 /**
  * The first kind byte for an object that reuses the keys of an earlier object. The slot of those
  * keys is added to it.
  */
-const REUSED_KEYS = 128;
+const REUSED_KEYS_KIND = 128;
 
 /**
  * How many recent key lists are kept for back-references. Searching more lists would take longer
@@ -448,14 +448,14 @@ const KEY_LISTS_PER_FACTORY = 1_000;
 
 /** The estimated bytes that each kind of value is charged to the decode budget. */
 const SET_ITEM_MEMORY = 40;
-const RECORD_MEMORY = 64;
+const RECORD_MEMORY_BYTES = 64;
 const FAST_FIELD_MEMORY = 8;
 const SLOW_FIELD_MEMORY = 72;
-const SLOT_MEMORY = 12;
+const SLOT_MEMORY_BYTES = 12;
 
 /**
- * Two thresholds of V8. An object with more than `FAST_KEYS` keys is stored as a hash table. Its
- * integer keys are stored in a hash table if the lowest one is at least `MAX_INDEX_GAP`.
+ * Two thresholds of V8. An object with more than `MAX_FAST_RECORD_KEYS` keys is stored as a hash
+ * table. Its integer keys are stored in a hash table if the lowest one is at least `MAX_INDEX_GAP`.
  */
-const FAST_KEYS = 16;
+const MAX_FAST_RECORD_KEYS = 16;
 const MAX_INDEX_GAP = 1_024;

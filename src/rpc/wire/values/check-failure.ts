@@ -61,17 +61,17 @@ export class CheckFailure {
  */
 export function closestFailure(value: unknown, failures: readonly CheckFailure[]): CheckFailure {
   const [closest = new CheckFailure(value, 'no value')] = [...failures].sort((a, b) => b.closeness - a.closeness);
-  const equallyClose = failures.filter(
+  const closestFailures = failures.filter(
     ({ closeness, path }) => closeness === closest.closeness && String(path) === String(closest.path),
   );
-  if (equallyClose.length <= 1 || !closest.isWrongType) return closest;
-  const expected = [...new Set(equallyClose.flatMap((failure) => failure.expected))];
-  if (equallyClose.every((failure) => typeof failure.expected !== 'string'))
+  if (closestFailures.length <= 1 || !closest.isWrongType) return closest;
+  const expected = [...new Set(closestFailures.flatMap((failure) => failure.expected))];
+  if (closestFailures.every((failure) => typeof failure.expected !== 'string'))
     return new CheckFailure(closest.value, expected, { path: closest.path });
-  const words = equallyClose.flatMap((failure) =>
+  const expectedWords = closestFailures.flatMap((failure) =>
     typeof failure.expected === 'string' ? [failure.expected] : failure.expected.map(literalWord),
   );
-  return new CheckFailure(closest.value, [...new Set(words)].join(' or '), { path: closest.path });
+  return new CheckFailure(closest.value, [...new Set(expectedWords)].join(' or '), { path: closest.path });
 }
 
 export function noSuchField(_: unknown, known: string, ...path: (string | number)[]): ValueMismatch {

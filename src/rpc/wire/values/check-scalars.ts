@@ -13,10 +13,10 @@ import { isTypedArray } from './typed-arrays.ts';
  * {@link CheckFailure}.
  */
 export function checkScalar(value: unknown, name: string): unknown {
-  const check = SCALAR_CHECKS.get(name);
-  if (check === undefined)
+  const scalarCheck = SCALAR_CHECKS.get(name);
+  if (scalarCheck === undefined)
     throw new MalformedBytesError(`the layout has a type that this version does not know: ${name}`);
-  return check[1](value) ? value : new CheckFailure(value, check[0]);
+  return scalarCheck[1](value) ? value : new CheckFailure(value, scalarCheck[0]);
 }
 
 /**
@@ -78,26 +78,27 @@ function fitsFloat32(value: number): boolean {
 export function checkLimit(value: unknown, type: LayoutComposite): unknown {
   if (value instanceof CheckFailure) return value;
   const [name, bound] = type.parts.slice(1).map((part) => (part.kind === 'literals' ? part.values[0] : undefined));
-  const fail = (expected: string): CheckFailure => new CheckFailure(value, expected, { createError: outOfLimits });
+  const limitFailure = (expected: string): CheckFailure =>
+    new CheckFailure(value, expected, { createError: outOfLimits });
   const limit = bound as number;
   switch (name) {
     case 'min':
-      return (value as number) >= limit ? value : fail(`a number of at least ${limit}`);
+      return (value as number) >= limit ? value : limitFailure(`a number of at least ${limit}`);
     case 'max':
-      return (value as number) <= limit ? value : fail(`a number of at most ${limit}`);
+      return (value as number) <= limit ? value : limitFailure(`a number of at most ${limit}`);
     case 'minLength':
-      return lengthOf(value) >= limit ? value : fail(`a length of at least ${limit}`);
+      return lengthOf(value) >= limit ? value : limitFailure(`a length of at least ${limit}`);
     case 'maxLength':
-      return lengthOf(value) <= limit ? value : fail(`a length of at most ${limit}`);
+      return lengthOf(value) <= limit ? value : limitFailure(`a length of at most ${limit}`);
     default: {
-      const pattern = PATTERNS.get(type) ?? new RegExp(String(bound), 'u');
-      PATTERNS.set(type, pattern);
-      return pattern.test(value as string) ? value : fail(`text that matches ${pattern}`);
+      const pattern = PATTERN_CACHE.get(type) ?? new RegExp(String(bound), 'u');
+      PATTERN_CACHE.set(type, pattern);
+      return pattern.test(value as string) ? value : limitFailure(`text that matches ${pattern}`);
     }
   }
 }
 
-const PATTERNS = new WeakMap<LayoutType, RegExp>();
+const PATTERN_CACHE = new WeakMap<LayoutType, RegExp>();
 
 function lengthOf(value: unknown): number {
   if (isSetObject(value) || isMapObject(value)) return value.size;

@@ -12,17 +12,17 @@ import { type ByteReader, LOW, MalformedBytesError } from '../../../base/util/by
  */
 export class Collisions {
   readonly #reader: ByteReader;
-  readonly #hashes: Int32Array;
+  readonly #keyHashes: Int32Array;
   /**
    * The number of keys in each chain. Like V8, this class doubles the number of chains when there
    * are two keys per chain on average.
    */
-  #chains: Int32Array = new Int32Array(MAX_UNCHECKED_KEYS);
-  #size = 0;
+  #chainLengths: Int32Array = new Int32Array(MAX_UNCHECKED_KEYS);
+  #keyCount = 0;
 
   constructor(reader: ByteReader, count: number) {
     this.#reader = reader;
-    this.#hashes = new Int32Array(count);
+    this.#keyHashes = new Int32Array(count);
   }
 
   /**
@@ -31,23 +31,23 @@ export class Collisions {
    */
   check(key: unknown): void {
     checkKey(key);
-    if (this.#size === this.#chains.length * 2) this.#grow();
+    if (this.#keyCount === this.#chainLengths.length * 2) this.#growChainTable();
     const hash = hashOf(key);
-    this.#hashes[this.#size++] = hash;
+    this.#keyHashes[this.#keyCount++] = hash;
     if (hash === SEEDED_HASH) return;
-    const chain = hash & (this.#chains.length - 1);
-    const comparisons = this.#chains[chain] as number;
-    this.#chains[chain] = comparisons + 1;
-    if (comparisons > FREE_COMPARISONS) this.#reader.take(comparisons * COMPARISON_BYTES);
+    const chainIndex = hash & (this.#chainLengths.length - 1);
+    const comparisons = this.#chainLengths[chainIndex] as number;
+    this.#chainLengths[chainIndex] = comparisons + 1;
+    if (comparisons > FREE_COMPARISONS) this.#reader.take(comparisons * BYTES_PER_COMPARISON);
   }
 
-  #grow(): void {
-    const chains = new Int32Array(this.#chains.length * 2);
-    for (let i = 0; i < this.#size; i++) {
-      const hash = this.#hashes[i] as number;
-      if (hash !== SEEDED_HASH) (chains[hash & (chains.length - 1)] as number)++;
+  #growChainTable(): void {
+    const chainLengths = new Int32Array(this.#chainLengths.length * 2);
+    for (let i = 0; i < this.#keyCount; i++) {
+      const hash = this.#keyHashes[i] as number;
+      if (hash !== SEEDED_HASH) (chainLengths[hash & (chainLengths.length - 1)] as number)++;
     }
-    this.#chains = chains;
+    this.#chainLengths = chainLengths;
   }
 }
 
@@ -101,7 +101,7 @@ const FREE_COMPARISONS = 4;
  * What each comparison in a long chain is charged to the decode budget. The budget of 64 MiB then
  * allows 4 million comparisons.
  */
-const COMPARISON_BYTES = 16;
+const BYTES_PER_COMPARISON = 16;
 
 /**
  * The placeholder hash for keys whose hashes a peer cannot predict: ordinary strings, which V8
@@ -114,12 +114,12 @@ function hashOf(key: unknown): number {
   switch (typeof key) {
     case 'number':
       if ((key | 0) === key) return hashInteger(key);
-      FLOAT[0] = key;
-      return hashLong(WORDS[LOW] as number, WORDS[1 - LOW] as number);
+      FLOAT_SCRATCH[0] = key;
+      return hashLong(SCRATCH_WORDS[LOW] as number, SCRATCH_WORDS[1 - LOW] as number);
     case 'bigint':
       // V8 hashes only the lowest 64 bits of a bigint's absolute value.
-      INT64[0] = key < 0n ? -BigInt.asIntN(64, key) : key;
-      return hashLong(WORDS[LOW] as number, WORDS[1 - LOW] as number);
+      INT64_SCRATCH[0] = key < 0n ? -BigInt.asIntN(64, key) : key;
+      return hashLong(SCRATCH_WORDS[LOW] as number, SCRATCH_WORDS[1 - LOW] as number);
     case 'string':
       return hashIndex(key);
     default:
@@ -142,19 +142,19 @@ function hashLong(lowWord: number, highWord: number): number {
   // Each product has fewer than 53 bits, so floating-point arithmetic is exact. The first step
   // computes ~key + (key << 18).
   let product = (lowWord >>> 0) * 0x3_ffff - 1;
-  let low = product | 0;
-  let high = (Math.imul(highWord, 0x3_ffff) + Math.floor(product / 2 ** 32)) | 0;
-  low ^= (low >>> 31) | (high << 1);
-  high ^= high >>> 31;
-  product = (low >>> 0) * 21;
-  low = product | 0;
-  high = (Math.imul(high, 21) + Math.floor(product / 2 ** 32)) | 0;
-  low ^= (low >>> 11) | (high << 21);
-  high ^= high >>> 11;
-  product = (low >>> 0) * 65;
-  low = product | 0;
-  high = (Math.imul(high, 65) + Math.floor(product / 2 ** 32)) | 0;
-  return (low ^ ((low >>> 22) | (high << 10))) & 0x3fff_ffff;
+  let lowBits = product | 0;
+  let highBits = (Math.imul(highWord, 0x3_ffff) + Math.floor(product / 2 ** 32)) | 0;
+  lowBits ^= (lowBits >>> 31) | (highBits << 1);
+  highBits ^= highBits >>> 31;
+  product = (lowBits >>> 0) * 21;
+  lowBits = product | 0;
+  highBits = (Math.imul(highBits, 21) + Math.floor(product / 2 ** 32)) | 0;
+  lowBits ^= (lowBits >>> 11) | (highBits << 21);
+  highBits ^= highBits >>> 11;
+  product = (lowBits >>> 0) * 65;
+  lowBits = product | 0;
+  highBits = (Math.imul(highBits, 65) + Math.floor(product / 2 ** 32)) | 0;
+  return (lowBits ^ ((lowBits >>> 22) | (highBits << 10))) & 0x3fff_ffff;
 }
 
 /**
@@ -163,24 +163,25 @@ function hashLong(lowWord: number, highWord: number): number {
  */
 function hashIndex(key: string): number {
   const { length } = key;
-  if (length === 0 || length > MAX_INDEX_DIGITS || (length > 1 && key.charCodeAt(0) === DIGIT_ZERO)) return SEEDED_HASH;
+  if (length === 0 || length > MAX_INDEX_DIGITS || (length > 1 && key.charCodeAt(0) === CHAR_CODE_ZERO))
+    return SEEDED_HASH;
   let value = 0;
   for (let i = 0; i < length; i++) {
-    const digit = key.charCodeAt(i) - DIGIT_ZERO;
+    const digit = key.charCodeAt(i) - CHAR_CODE_ZERO;
     if (digit < 0 || digit > 9) return SEEDED_HASH;
     value = value * 10 + digit;
   }
-  return value > MAX_INDEX ? SEEDED_HASH : (value & 0xff_ffff) | (length << 24);
+  return value > MAX_ARRAY_INDEX ? SEEDED_HASH : (value & 0xff_ffff) | (length << 24);
 }
 
-const DIGIT_ZERO = 48;
-const MAX_INDEX = 2 ** 32 - 2;
+const CHAR_CODE_ZERO = 48;
+const MAX_ARRAY_INDEX = 2 ** 32 - 2;
 const MAX_INDEX_DIGITS = 10;
 
 /**
  * Scratch memory for splitting a float or a bigint into two 32-bit words. All three arrays view the
  * same 8 bytes.
  */
-const FLOAT = new Float64Array(1);
-const INT64 = new BigInt64Array(FLOAT.buffer);
-const WORDS = new Int32Array(FLOAT.buffer);
+const FLOAT_SCRATCH = new Float64Array(1);
+const INT64_SCRATCH = new BigInt64Array(FLOAT_SCRATCH.buffer);
+const SCRATCH_WORDS = new Int32Array(FLOAT_SCRATCH.buffer);

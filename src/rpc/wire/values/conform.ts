@@ -55,27 +55,27 @@ type Properties = Readonly<Record<string, unknown>>;
  * and an exception per member would be slow.
  */
 class TypeChecker {
-  readonly #table: TypeTable;
+  readonly #typeTable: TypeTable;
   /**
    * The cached result for each union and object. Without the cache, each union that encloses an
    * object could double the work of checking that object.
    */
-  readonly #results = new Map<LayoutType, Map<unknown, unknown>>();
+  readonly #unionResults = new Map<LayoutType, Map<unknown, unknown>>();
   readonly #leniency: Leniency | undefined;
   #hasExceededLimit = false;
   /**
    * The properties that unions have dropped so far. Nested unions share this record, so that each
    * object is compared with its copy only once.
    */
-  #dropped: DroppedProperties | undefined;
+  #droppedProperties: DroppedProperties | undefined;
 
   constructor(table: TypeTable, leniency?: Leniency) {
-    this.#table = table;
+    this.#typeTable = table;
     this.#leniency = leniency;
   }
 
   check(given: unknown, reference: LayoutType, depth: number): unknown {
-    const { resolve, fromJson } = this.#table;
+    const { resolve, fromJson } = this.#typeTable;
     const type = resolve(reference);
     const value = fromJson === undefined ? given : fromJson(given, type);
     switch (type.kind) {
@@ -88,46 +88,52 @@ class TypeChecker {
       case 'literals':
         return type.values.includes(value as LayoutLiteral) ? value : new CheckFailure(value, type.values);
       case 'struct':
-        return this.#object(value, { fields: type.fields }, depth);
+        return this.#checkObject(value, { fields: type.fields }, depth);
       case 'union':
-        return this.#variant(value, type, depth);
+        return this.#checkVariant(value, type, depth);
       default:
-        return this.#composite(value, type as LayoutComposite, depth);
+        return this.#checkComposite(value, type as LayoutComposite, depth);
     }
   }
 
-  #composite(value: unknown, type: LayoutComposite, depth: number): unknown {
-    const [first, second] = type.parts as [LayoutType, LayoutType];
+  #checkComposite(value: unknown, type: LayoutComposite, depth: number): unknown {
+    const [firstPart, secondPart] = type.parts as [LayoutType, LayoutType];
     switch (type.name) {
       case 'nullable':
-        return value === null ? value : this.check(value, first, depth);
+        return value === null ? value : this.check(value, firstPart, depth);
       case 'undefinable':
-        return value === undefined ? value : this.#optional(value, first, depth);
+        return value === undefined ? value : this.#checkOptional(value, firstPart, depth);
       case 'limit': {
-        const inner = this.check(value, first, depth);
-        if (inner instanceof CheckFailure || this.#leniency !== undefined) return inner;
-        const result = checkLimit(inner, type);
-        return result instanceof CheckFailure ? this.#handleExceededLimit(inner, result) : result;
+        const innerResult = this.check(value, firstPart, depth);
+        if (innerResult instanceof CheckFailure || this.#leniency !== undefined) return innerResult;
+        const result = checkLimit(innerResult, type);
+        return result instanceof CheckFailure ? this.#handleExceededLimit(innerResult, result) : result;
       }
       case 'list':
-        return Array.isArray(value) ? this.#items(value, () => first, depth) : new CheckFailure(value, 'an array');
+        return Array.isArray(value)
+          ? this.#checkItems(value, () => firstPart, depth)
+          : new CheckFailure(value, 'an array');
       case 'tuple':
-        return this.#tuple(value, type, depth);
+        return this.#checkTuple(value, type, depth);
       case 'set':
-        return isSetObject(value) ? this.#collection(value, first, depth) : new CheckFailure(value, 'a Set');
+        return isSetObject(value) ? this.#checkCollection(value, firstPart, depth) : new CheckFailure(value, 'a Set');
       case 'map':
         return isMapObject(value)
-          ? this.#collection(value, { ...type, name: 'tuple' }, depth)
+          ? this.#checkCollection(value, { ...type, name: 'tuple' }, depth)
           : new CheckFailure(value, 'a Map');
       case 'record':
         return isRecord(value)
-          ? this.#object(value, { fields: [], rest: first }, depth)
+          ? this.#checkObject(value, { fields: [], rest: firstPart }, depth)
           : new CheckFailure(value, 'a plain object');
       case 'open':
-        return this.#object(value, { fields: first.kind === 'struct' ? first.fields : [], rest: second }, depth);
+        return this.#checkObject(
+          value,
+          { fields: firstPart.kind === 'struct' ? firstPart.fields : [], rest: secondPart },
+          depth,
+        );
       case 'choice':
       case 'anyOf':
-        return this.#union(value, type, depth);
+        return this.#checkUnion(value, type, depth);
       default:
         throw new MalformedBytesError(`the layout has a type that this version does not know: ${type.name}`);
     }
@@ -142,64 +148,66 @@ class TypeChecker {
     return this.#leniency === undefined ? failure : value;
   }
 
-  #optional(value: unknown, type: LayoutType, depth: number): unknown {
+  #checkOptional(value: unknown, type: LayoutType, depth: number): unknown {
     const result = this.check(value, type, depth);
-    return result instanceof CheckFailure && value === null && this.#table.fromJson !== undefined ? undefined : result;
+    return result instanceof CheckFailure && value === null && this.#typeTable.fromJson !== undefined
+      ? undefined
+      : result;
   }
 
-  #items(items: readonly unknown[], typeAt: (index: number) => LayoutType, depth: number): unknown {
+  #checkItems(items: readonly unknown[], typeAt: (index: number) => LayoutType, depth: number): unknown {
     checkWriteDepth(depth);
-    let copy: unknown[] | undefined;
+    let itemsCopy: unknown[] | undefined;
     for (let index = 0; index < items.length; index++) {
       const result = this.check(items[index], typeAt(index), depth + 1);
       if (result instanceof CheckFailure) return result.within(index);
       if (Object.is(result, items[index])) continue;
-      copy ??= [...items];
-      copy[index] = result;
+      itemsCopy ??= [...items];
+      itemsCopy[index] = result;
     }
-    return copy ?? items;
+    return itemsCopy ?? items;
   }
 
-  #tuple(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
+  #checkTuple(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
     const { required, optional, rest } = tupleParts(parts);
     if (
       !Array.isArray(value) ||
       value.length < required.length ||
       (rest === undefined && value.length > parts.length)
     ) {
-      const more = rest === undefined ? (optional.length > 0 ? ` to ${parts.length}` : '') : ' or more';
-      return new CheckFailure(value, `an array of ${required.length}${more} items`);
+      const lengthRangeSuffix = rest === undefined ? (optional.length > 0 ? ` to ${parts.length}` : '') : ' or more';
+      return new CheckFailure(value, `an array of ${required.length}${lengthRangeSuffix} items`);
     }
-    const optionalAt = (index: number): LayoutType | undefined => {
+    const optionalTypeAt = (index: number): LayoutType | undefined => {
       const type = optional[index - required.length];
       return type && { kind: 'composite', name: 'undefinable', parts: [type] };
     };
-    return this.#items(value, (index) => (required[index] ?? optionalAt(index) ?? rest) as LayoutType, depth);
+    return this.#checkItems(value, (index) => (required[index] ?? optionalTypeAt(index) ?? rest) as LayoutType, depth);
   }
 
-  #collection(value: Set<unknown> | Map<unknown, unknown>, itemType: LayoutType, depth: number): unknown {
+  #checkCollection(value: Set<unknown> | Map<unknown, unknown>, itemType: LayoutType, depth: number): unknown {
     const items = [...value];
-    const result = this.#items(items, () => itemType, depth);
+    const result = this.#checkItems(items, () => itemType, depth);
     if (result instanceof CheckFailure) return result;
     if (result === items) return value;
     return isSetObject(value) ? new Set(result as unknown[]) : new Map(result as [unknown, unknown][]);
   }
 
-  #variant(value: unknown, { discriminant, variants }: LayoutUnion, depth: number): unknown {
+  #checkVariant(value: unknown, { discriminant, variants }: LayoutUnion, depth: number): unknown {
     if (!isObject(value)) return new CheckFailure(value, 'an object');
     const tags = variants.map(({ tag }) => tag);
-    const type: LayoutType = { kind: 'literals', values: tags };
-    const tag = this.check((value as Properties)[discriminant], type, depth);
+    const tagType: LayoutType = { kind: 'literals', values: tags };
+    const tag = this.check((value as Properties)[discriminant], tagType, depth);
     if (tag instanceof CheckFailure) return tag.within(discriminant);
     const { fields = [] } = variants[tags.indexOf(tag as LayoutLiteral)] ?? {};
-    return this.#object(
+    return this.#checkObject(
       value,
-      { fields: [{ name: discriminant, type, optional: false, isReserved: false }, ...fields] },
+      { fields: [{ name: discriminant, type: tagType, optional: false, isReserved: false }, ...fields] },
       depth,
     );
   }
 
-  #object(value: unknown, { fields, rest }: ObjectType, depth: number): unknown {
+  #checkObject(value: unknown, { fields, rest }: ObjectType, depth: number): unknown {
     if (!isObject(value) || isBuiltIn(value)) return new CheckFailure(value, 'an object');
     checkWriteDepth(depth);
     const object = value as Properties;
@@ -207,16 +215,21 @@ class TypeChecker {
     const ignoredProperties = this.#leniency?.ignoredProperties?.of(object);
     const entries: [string, unknown][] = [];
     for (const { name, type, optional } of ordered) {
-      const given = object[name];
-      if (optional && given === undefined) continue;
-      const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
+      const fieldValue = object[name];
+      if (optional && fieldValue === undefined) continue;
+      const result = optional
+        ? this.#checkOptional(fieldValue, type, depth + 1)
+        : this.check(fieldValue, type, depth + 1);
       if (result instanceof CheckFailure && !ignoredProperties?.has(name)) return result.within(name);
-      if (!optional || result !== undefined) entries.push([name, result instanceof CheckFailure ? given : result]);
+      if (!optional || result !== undefined) entries.push([name, result instanceof CheckFailure ? fieldValue : result]);
     }
     const keys = Object.keys(object);
     for (const key of keys) {
       if (names.has(key) || object[key] === undefined) continue;
-      if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || ignoredProperties?.has(key)))
+      if (
+        rest === undefined &&
+        (this.#typeTable.fromJson === undefined || removed.has(key) || ignoredProperties?.has(key))
+      )
         continue;
       const result =
         rest === undefined
@@ -225,21 +238,22 @@ class TypeChecker {
       if (result instanceof CheckFailure && !ignoredProperties?.has(key)) return result.within(key);
       entries.push([key, result instanceof CheckFailure ? object[key] : result]);
     }
-    const isSame =
+    const isUnchanged =
       entries.length === keys.length &&
       isRecord(object) &&
       entries.every(([key, item]) => Object.is(item, object[key]));
-    return isSame ? object : objectOf(entries);
+    return isUnchanged ? object : objectOf(entries);
   }
 
-  #union(value: unknown, type: LayoutComposite, depth: number): unknown {
+  #checkUnion(value: unknown, type: LayoutComposite, depth: number): unknown {
     if (typeof value !== 'object') return this.#tryMembers(value, type, depth);
-    const strictResult = this.#leniency === undefined ? undefined : this.#leniency.strict.#union(value, type, depth);
+    const strictResult =
+      this.#leniency === undefined ? undefined : this.#leniency.strict.#checkUnion(value, type, depth);
     if (strictResult !== undefined && !(strictResult instanceof CheckFailure)) return strictResult;
-    const known = this.#results.get(type) ?? new Map<unknown, unknown>();
-    this.#results.set(type, known);
-    if (!known.has(value)) known.set(value, this.#tryMembers(value, type, depth));
-    return known.get(value);
+    const resultsByValue = this.#unionResults.get(type) ?? new Map<unknown, unknown>();
+    this.#unionResults.set(type, resultsByValue);
+    if (!resultsByValue.has(value)) resultsByValue.set(value, this.#tryMembers(value, type, depth));
+    return resultsByValue.get(value);
   }
 
   #tryMembers(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
@@ -252,9 +266,9 @@ class TypeChecker {
       else matches.push(result);
     }
     if (matches.length === 0) return closestFailure(value, rejections.map(failureOf));
-    const kept = matches.reduce(mergeCopies);
-    const intended = this.#intendedMembers(rejections, value, kept, depth);
-    return intended.length === 0 ? kept : closestFailure(value, intended.map(failureOf));
+    const mergedValue = matches.reduce(mergeCopies);
+    const intendedRejections = this.#intendedMembers(rejections, value, mergedValue, depth);
+    return intendedRejections.length === 0 ? mergedValue : closestFailure(value, intendedRejections.map(failureOf));
   }
 
   /**
@@ -268,12 +282,12 @@ class TypeChecker {
     kept: unknown,
     depth: number,
   ): readonly MemberRejection[] {
-    const { isOutgoing = false } = this.#table;
+    const { isOutgoing = false } = this.#typeTable;
     if (rejections.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
-    if (!isOutgoing) this.#dropped = (this.#dropped ?? new DroppedProperties()).add(value, kept);
+    if (!isOutgoing) this.#droppedProperties = (this.#droppedProperties ?? new DroppedProperties()).add(value, kept);
     return rejections.filter(({ member }) => {
-      const leniency = { strict: this, ignoredProperties: this.#dropped };
-      const result = new TypeChecker(this.#table, leniency).check(value, member, depth);
+      const leniency = { strict: this, ignoredProperties: this.#droppedProperties };
+      const result = new TypeChecker(this.#typeTable, leniency).check(value, member, depth);
       return !(result instanceof CheckFailure) && droppedNames(result, kept).length > 0;
     });
   }
@@ -338,14 +352,20 @@ interface SortedFields {
  * because they quickly rule out most members of a union.
  */
 function sortedFields(fields: readonly LayoutField[]): SortedFields {
-  const known = SORTED_FIELDS.get(fields);
-  if (known !== undefined) return known;
-  const present = fields.filter(({ isReserved }) => !isReserved);
-  const ordered = present.sort((a, b) => Number(b.type.kind === 'literals') - Number(a.type.kind === 'literals'));
-  const removed = new Set(fields.filter(({ isReserved }) => isReserved).map(({ name }) => name));
-  const sorted = { names: new Set(present.map(({ name }) => name)), ordered, removed };
-  SORTED_FIELDS.set(fields, sorted);
-  return sorted;
+  const cachedFields = SORTED_FIELDS.get(fields);
+  if (cachedFields !== undefined) return cachedFields;
+  const activeFields = fields.filter(({ isReserved }) => !isReserved);
+  const orderedFields = activeFields.sort(
+    (a, b) => Number(b.type.kind === 'literals') - Number(a.type.kind === 'literals'),
+  );
+  const removedNames = new Set(fields.filter(({ isReserved }) => isReserved).map(({ name }) => name));
+  const fieldSummary = {
+    names: new Set(activeFields.map(({ name }) => name)),
+    ordered: orderedFields,
+    removed: removedNames,
+  };
+  SORTED_FIELDS.set(fields, fieldSummary);
+  return fieldSummary;
 }
 
 const SORTED_FIELDS = new WeakMap<readonly LayoutField[], SortedFields>();

@@ -21,9 +21,9 @@ export function openStruct(writer: ByteWriter): number {
 
 /** Ends the struct whose body began at `start`, by writing the body's length in front of it. */
 export function closeStruct(writer: ByteWriter, start: number): void {
-  const length = writer.position - start;
-  if (length < 0x80) writer.buffer[start - 1] = length;
-  else moveForLength(writer, start, length);
+  const structBytes = writer.position - start;
+  if (structBytes < 0x80) writer.buffer[start - 1] = structBytes;
+  else moveForLength(writer, start, structBytes);
 }
 
 /**
@@ -31,17 +31,17 @@ export function closeStruct(writer: ByteWriter, start: number): void {
  * {@link leaveStruct}.
  */
 export function enterStruct(reader: ByteReader): number {
-  const length = reader.readVarint();
+  const structBytes = reader.readVarint();
   const { position, end } = reader;
-  if (length > end - position)
-    throw new MalformedBytesError(`a struct claims ${length} bytes, ${end - position} are left`);
-  reader.take(OBJECT_MEMORY);
-  reader.end = position + length;
+  if (structBytes > end - position)
+    throw new MalformedBytesError(`a struct claims ${structBytes} bytes, ${end - position} are left`);
+  reader.take(OBJECT_MEMORY_BYTES);
+  reader.end = position + structBytes;
   return end;
 }
 
 /** The bytes that an object with few fields is charged to the decode budget. */
-const OBJECT_MEMORY = 64;
+const OBJECT_MEMORY_BYTES = 64;
 
 /**
  * Skips the rest of the struct's body, and restores the reader's `end` to the value that
@@ -84,9 +84,9 @@ export function checkWriteDepth(depth: number): void {
 export const MAX_DEPTH = 64;
 
 function moveForLength(writer: ByteWriter, start: number, length: number): void {
-  const extra = varintBytes(length) - 1;
-  writer.ensure(extra);
-  writer.buffer.copyWithin(start + extra, start, start + length);
+  const extraPrefixBytes = varintBytes(length) - 1;
+  writer.ensure(extraPrefixBytes);
+  writer.buffer.copyWithin(start + extraPrefixBytes, start, start + length);
   writer.position = start - 1;
   writer.writeVarint(length);
   writer.position += length;
@@ -108,17 +108,18 @@ export type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
  * fields can therefore be appended to any struct without breaking compatibility.
  */
 export function readPresence(reader: ByteReader): number {
-  const word = readWord(reader);
-  if (word >= FEW_COMBINATIONS && reader.memoryTaken > SMALL_MESSAGE_MEMORY) chargeCombination(reader, 0, word);
-  return word;
+  const presenceWord = readPresenceWord(reader);
+  if (presenceWord >= FREE_COMBINATIONS && reader.memoryTaken > SMALL_MESSAGE_MEMORY)
+    chargeCombination(reader, 0, presenceWord);
+  return presenceWord;
 }
 
 /** Reads the presence word that follows the word `previous`. Returns 0 if there is none. */
 export function readNextPresence(reader: ByteReader, previous: number): number {
   if (previous < MORE) return 0;
-  const word = readWord(reader);
-  if (reader.combinations !== undefined) chargeCombination(reader, reader.lastCombination, word);
-  return word;
+  const presenceWord = readPresenceWord(reader);
+  if (reader.combinations !== undefined) chargeCombination(reader, reader.lastCombination, presenceWord);
+  return presenceWord;
 }
 
 /**
@@ -126,16 +127,16 @@ export function readNextPresence(reader: ByteReader, previous: number): number {
  * the last word that was read.
  */
 export function skipPresence(reader: ByteReader, last: number): void {
-  let word = last;
-  while (word >= MORE) word = readWord(reader);
+  let presenceWord = last;
+  while (presenceWord >= MORE) presenceWord = readPresenceWord(reader);
 }
 
-function readWord(reader: ByteReader): number {
+function readPresenceWord(reader: ByteReader): number {
   if (reader.position === reader.end) return 0;
-  const word = reader.readVarint();
-  if (word >= MORE * 2) throw new MalformedBytesError('a presence word has more than 29 bits');
-  reader.take(countBits(word) * FIELD_MEMORY);
-  return word;
+  const presenceWord = reader.readVarint();
+  if (presenceWord >= MORE * 2) throw new MalformedBytesError('a presence word has more than 29 bits');
+  reader.take(countBits(presenceWord) * FIELD_MEMORY_BYTES);
+  return presenceWord;
 }
 
 /**
@@ -147,29 +148,29 @@ function chargeCombination(reader: ByteReader, previous: number, word: number): 
   reader.combinations ??= new Map();
   // The key is a string, because a peer could choose numeric keys whose hashes collide.
   const key = `${previous}:${word}`;
-  let number = reader.combinations.get(key);
-  if (number === undefined) {
-    reader.take(ENTRY_MEMORY + countBits(word) * CLASS_MEMORY);
-    number = reader.combinations.size + 1;
-    reader.combinations.set(key, number);
+  let combinationId = reader.combinations.get(key);
+  if (combinationId === undefined) {
+    reader.take(ENTRY_MEMORY + countBits(word) * CLASS_MEMORY_BYTES);
+    combinationId = reader.combinations.size + 1;
+    reader.combinations.set(key, combinationId);
   }
-  reader.lastCombination = number;
+  reader.lastCombination = combinationId;
 }
 
 function countBits(word: number): number {
-  let count = 0;
-  for (let rest = word; rest !== 0; rest &= rest - 1) count++;
-  return count;
+  let setBitCount = 0;
+  for (let remainingBits = word; remainingBits !== 0; remainingBits &= remainingBits - 1) setBitCount++;
+  return setBitCount;
 }
 
-const FIELD_MEMORY = 8;
-const CLASS_MEMORY = 64;
+const FIELD_MEMORY_BYTES = 8;
+const CLASS_MEMORY_BYTES = 64;
 /**
  * A combination of optional fields is not charged if it uses only the first eight fields (a word
- * below `FEW_COMBINATIONS`), or if the message has used no more than `SMALL_MESSAGE_MEMORY` of its
+ * below `FREE_COMBINATIONS`), or if the message has used no more than `SMALL_MESSAGE_MEMORY` of its
  * decode budget.
  */
-const FEW_COMBINATIONS = 2 ** 8;
+const FREE_COMBINATIONS = 2 ** 8;
 const SMALL_MESSAGE_MEMORY = 1024 * 1024;
 
 /**
@@ -182,9 +183,9 @@ const SMALL_MESSAGE_MEMORY = 1024 * 1024;
  * decode budget.
  */
 export function createObjectFactory(): ObjectFactory {
-  function Plain(): void {}
-  Plain.prototype = Object.prototype;
-  const Factory = Plain as unknown as ObjectFactory;
+  function PlainObject(): void {}
+  PlainObject.prototype = Object.prototype;
+  const Factory = PlainObject as unknown as ObjectFactory;
   // V8 chooses the size of a constructor's objects from its first few instances. An instance with
   // four properties gives them the same size as `{}`.
   Object.assign(new Factory(), { a: 0, b: 0, c: 0, d: 0 });
@@ -200,10 +201,10 @@ export type ObjectFactory = new () => Record<string, unknown>;
  * cannot fill it with keys of its choice.
  */
 export function emptyStruct<T>(): T {
-  return new Struct() as T;
+  return new StructObject() as T;
 }
 
-const Struct = createObjectFactory();
+const StructObject = createObjectFactory();
 
 /** The bit of a presence word that means that another presence word follows. */
 export const MORE: number = 2 ** 28;
@@ -223,9 +224,9 @@ export function isMap(value: unknown): boolean {
  * float32.
  */
 export function areDistinctFloats(collection: ReadonlySet<unknown> | ReadonlyMap<unknown, unknown>): boolean {
-  const rounded = new Set<unknown>();
-  for (const key of collection.keys()) rounded.add(typeof key === 'number' ? Math.fround(key) : key);
-  return rounded.size === collection.size;
+  const roundedValues = new Set<unknown>();
+  for (const key of collection.keys()) roundedValues.add(typeof key === 'number' ? Math.fround(key) : key);
+  return roundedValues.size === collection.size;
 }
 
 /**
@@ -269,7 +270,7 @@ export function setEntry<T>(record: Record<string, T>, key: string, value: T, re
  */
 export function isSmallIndex(key: string): boolean {
   return (
-    key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= DIGIT_NINE && Number(key) >= 0 && Number(key) < 10_000
+    key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= CHAR_CODE_NINE && Number(key) >= 0 && Number(key) < 10_000
   );
 }
 
@@ -278,7 +279,7 @@ export function isSmallIndex(key: string): boolean {
  * integer keys.
  */
 export function isLargeIndex(key: string): boolean {
-  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= DIGIT_NINE && Number(key) >= 10_000;
+  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= CHAR_CODE_NINE && Number(key) >= 10_000;
 }
 
 /**
@@ -286,9 +287,9 @@ export function isLargeIndex(key: string): boolean {
  * switches permanently once an object has had a very high index, so this sets and deletes one.
  */
 function makeSparse(record: Record<string, unknown>): void {
-  if (HIGHEST_INDEX in record) return;
-  record[HIGHEST_INDEX] = undefined;
-  delete record[HIGHEST_INDEX];
+  if (MAX_ARRAY_INDEX in record) return;
+  record[MAX_ARRAY_INDEX] = undefined;
+  delete record[MAX_ARRAY_INDEX];
 }
 
 /**
@@ -300,8 +301,8 @@ export const ENTRY_MEMORY = 96;
 /** The bytes that a property is charged to the decode budget if its name is a small integer. */
 export const INDEX_MEMORY = 192;
 
-const DIGIT_NINE = 57;
-const HIGHEST_INDEX = 2 ** 32 - 2;
+const CHAR_CODE_NINE = 57;
+const MAX_ARRAY_INDEX = 2 ** 32 - 2;
 
 /** Whether a value is an array with at least `min` and at most `max` items. */
 export function isTuple(value: unknown, min: number, max: number): boolean {

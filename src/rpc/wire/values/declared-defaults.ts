@@ -39,31 +39,33 @@ export function labelOf(parent: string, name: string): string {
  * schema comes from zod, valibot or arktype.
  */
 export function declaredDefaults(schema: object): DeclaredDefaults {
-  const found = new Map<string, DeclaredProperty>();
-  const seen = new Map<unknown, Set<string>>();
-  const queue: Visit[] = [{ node: schema, name: '', isTransformed: false }];
-  for (const visit of queue) {
+  const propertiesByLabel = new Map<string, DeclaredProperty>();
+  const contextsByNode = new Map<unknown, Set<string>>();
+  const visitQueue: SchemaVisit[] = [{ node: schema, name: '', isTransformed: false }];
+  for (const visit of visitQueue) {
     const { node, property, isTransformed } = visit;
-    const visitedContexts = seen.get(node) ?? new Set<string>();
+    const visitedContexts = contextsByNode.get(node) ?? new Set<string>();
     const contextKey = [isTransformed, property?.isDeletable, property?.label].join();
-    if (visitedContexts.has(contextKey) || queue.length > MAX_VISITS) continue;
-    seen.set(node, visitedContexts.add(contextKey));
+    if (visitedContexts.has(contextKey) || visitQueue.length > MAX_SCHEMA_VISITS) continue;
+    contextsByNode.set(node, visitedContexts.add(contextKey));
     try {
-      const description = describe(node as Description);
+      const description = describeSchema(node as SchemaDescription);
       if (property) {
-        const known = found.get(property.label);
-        found.set(property.label, {
-          hasDefault: known?.hasDefault || suppliesValue(description),
-          isDeletable: known?.isDeletable || property.isDeletable,
+        const knownProperty = propertiesByLabel.get(property.label);
+        propertiesByLabel.set(property.label, {
+          hasDefault: knownProperty?.hasDefault || suppliesValue(description),
+          isDeletable: knownProperty?.isDeletable || property.isDeletable,
         });
       }
-      queue.push(...innerVisits(description, { ...visit, isTransformed: isTransformed || transforms(description) }));
+      visitQueue.push(
+        ...innerVisits(description, { ...visit, isTransformed: isTransformed || hasTransform(description) }),
+      );
     } catch {
       // The getter of a lazy valibot schema may throw when it is called without an input value.
       // Such a schema is skipped.
     }
   }
-  return found;
+  return propertiesByLabel;
 }
 
 /**
@@ -79,22 +81,22 @@ export class SchemaPosition {
    * items of a collection does not count.
    */
   readonly hasDefault: boolean = false;
-  readonly #containers: Container[] = [];
+  readonly #containers: ContainerSchema[] = [];
   readonly #children = new Map<string | undefined, SchemaPosition>();
 
   constructor(schemas: readonly NamedSchema[]) {
     this.labels = schemas.flatMap(({ label }) => label ?? []);
-    const queue = [...schemas];
-    const seen = new Set<unknown>();
-    for (const { node, name } of queue) {
-      if (seen.has(node) || queue.length > MAX_VISITS) continue;
-      seen.add(node);
+    const schemaQueue = [...schemas];
+    const visitedNodes = new Set<unknown>();
+    for (const { node, name } of schemaQueue) {
+      if (visitedNodes.has(node) || schemaQueue.length > MAX_SCHEMA_VISITS) continue;
+      visitedNodes.add(node);
       try {
-        const description = describe(node as Description);
-        const { wrapped, items } = innerSchemas(node as Description, description);
+        const description = describeSchema(node as SchemaDescription);
+        const { wrapped, items } = innerSchemas(node as SchemaDescription, description);
         this.hasDefault ||= suppliesValue(description);
         this.#containers.push({ name, items, properties: new Map(propertiesOf(description)) });
-        queue.push(...wrapped.map((inner) => ({ node: inner, name })));
+        schemaQueue.push(...wrapped.map((inner) => ({ node: inner, name })));
       } catch {
         // The getter of a lazy valibot schema may throw when it is called without an input value.
         // Such a schema is skipped.
@@ -125,25 +127,25 @@ interface NamedSchema {
   readonly label?: string;
 }
 
-interface Container {
+interface ContainerSchema {
   /** The name of the nearest enclosing property. */
   readonly name: string;
   readonly properties: ReadonlyMap<string, unknown>;
   readonly items: readonly unknown[];
 }
 
-function schemasAt({ name, properties, items }: Container, key: string | undefined): readonly NamedSchema[] {
+function schemasAt({ name, properties, items }: ContainerSchema, key: string | undefined): readonly NamedSchema[] {
   if (key !== undefined && properties.has(key))
     return [{ node: properties.get(key), name: key, label: labelOf(name, key) }];
   return items.map((node) => ({ node, name }));
 }
 
 /** The most schema nodes that are visited. A lazy schema can create new nodes endlessly. */
-const MAX_VISITS = 10_000;
+const MAX_SCHEMA_VISITS = 10_000;
 
-type Description = Readonly<Record<string, unknown>>;
+type SchemaDescription = Readonly<Record<string, unknown>>;
 
-interface Visit {
+interface SchemaVisit {
   readonly node: unknown;
   /** The name of the nearest enclosing property. */
   readonly name: string;
@@ -155,18 +157,20 @@ interface Visit {
  * Returns the object in which a schema's library stores its structure. A valibot schema, and each
  * node of arktype's JSON description, is that object itself.
  */
-function describe(node: Description): Description {
+function describeSchema(node: SchemaDescription): SchemaDescription {
   const vendor = vendorOf(node);
-  if (vendor === 'zod') return (node.def ?? node._def) as Description;
+  if (vendor === 'zod') return (node.def ?? node._def) as SchemaDescription;
   if (vendor === 'arktype') return { value: node.json };
   return vendor === undefined || vendor === 'valibot' ? node : {};
 }
 
-function transforms({ out, effect, pipe, morphs }: Description): boolean {
+function hasTransform({ out, effect, pipe, morphs }: SchemaDescription): boolean {
   if (Array.isArray(pipe))
     return pipe.some(({ kind, type }) => kind === 'transformation' && type !== 'readonly' && type !== 'brand');
   return (
-    out !== undefined || morphs !== undefined || (effect !== undefined && (effect as Description).type !== 'refinement')
+    out !== undefined ||
+    morphs !== undefined ||
+    (effect !== undefined && (effect as SchemaDescription).type !== 'refinement')
   );
 }
 
@@ -174,13 +178,13 @@ function transforms({ out, effect, pipe, morphs }: Description): boolean {
  * Whether a schema can produce a value for a missing property. In addition to defaults and
  * fallbacks, the property's own transformation can do that.
  */
-function suppliesValue(description: Description): boolean {
+function suppliesValue(description: SchemaDescription): boolean {
   const hasDefault =
     description.default !== undefined || ['defaultValue', 'catchValue', 'fallback'].some((key) => key in description);
-  return hasDefault || transforms(description);
+  return hasDefault || hasTransform(description);
 }
 
-function innerVisits(description: Description, visit: Visit): readonly Visit[] {
+function innerVisits(description: SchemaDescription, visit: SchemaVisit): readonly SchemaVisit[] {
   const { isTransformed } = visit;
   const properties = propertiesOf(description).map(([name, node]) => ({
     node,
@@ -188,7 +192,7 @@ function innerVisits(description: Description, visit: Visit): readonly Visit[] {
     isTransformed,
     property: { label: labelOf(visit.name, name), isDeletable: isTransformed },
   }));
-  const { wrapped, items } = innerSchemas(visit.node as Description, description);
+  const { wrapped, items } = innerSchemas(visit.node as SchemaDescription, description);
   return [
     ...properties.filter(({ node }) => isObject(node)),
     ...[...wrapped, ...items].map((node) => ({ ...visit, node })),
@@ -199,29 +203,35 @@ function innerVisits(description: Description, visit: Visit): readonly Visit[] {
  * Returns the schemas directly inside `node`. The `wrapped` schemas apply to the same value as
  * `node`. The `items` schemas apply to that value's items, or to its undeclared properties.
  */
-function innerSchemas(node: Description, description: Description): Record<'wrapped' | 'items', readonly unknown[]> {
-  const at = (keys: readonly string[]): unknown[] => keys.flatMap((key) => description[key]);
+function innerSchemas(
+  node: SchemaDescription,
+  description: SchemaDescription,
+): Record<'wrapped' | 'items', readonly unknown[]> {
+  const schemasAtKeys = (keys: readonly string[]): unknown[] => keys.flatMap((key) => description[key]);
   // The getter of an asynchronous lazy valibot schema is not called, because without an input value
   // it could cause an unhandled rejection.
-  const lazy = description.async === true ? undefined : callIfFunction(description.getter);
-  const [wrapped, items] = [[...at(WRAPPED_PARTS), lazy], at(ITEM_PARTS)];
+  const lazySchema = description.async === true ? undefined : callIfFunction(description.getter);
+  const [wrappedSchemas, itemSchemas] = [
+    [...schemasAtKeys(WRAPPED_SCHEMA_KEYS), lazySchema],
+    schemasAtKeys(ITEM_SCHEMA_KEYS),
+  ];
   // In zod 3, `type` holds the item schema of an array, or the wrapped schema of a branded type.
-  ('element' in node ? items : wrapped).push(description.type);
+  ('element' in node ? itemSchemas : wrappedSchemas).push(description.type);
   // In valibot, `value` holds the item schema of a record, Map or Set. In arktype, it holds a
   // schema for the same value.
-  (vendorOf(node) === 'valibot' ? items : wrapped).push(...at(['value']));
-  return { wrapped: wrapped.filter(isObject), items: items.filter(isObject) };
+  (vendorOf(node) === 'valibot' ? itemSchemas : wrappedSchemas).push(...schemasAtKeys(['value']));
+  return { wrapped: wrappedSchemas.filter(isObject), items: itemSchemas.filter(isObject) };
 }
 
 /** The properties under which each library stores nested schemas that apply to the same value. */
-const WRAPPED_PARTS = [
+const WRAPPED_SCHEMA_KEYS = [
   'innerType schema in out left right options', // zod
   'wrapped pipe', // valibot
   'morphs prefix variadic optionals postfix branches', // arktype
 ].flatMap((keys) => keys.split(' '));
 
 /** The properties under which each library stores the schemas of a collection's items. */
-const ITEM_PARTS = [
+const ITEM_SCHEMA_KEYS = [
   'element items rest catchall valueType', // zod
   'item', // valibot
   'sequence index', // arktype
@@ -231,8 +241,8 @@ function isObject(node: unknown): boolean {
   return typeof node === 'object' && node !== null;
 }
 
-function vendorOf(node: Description): unknown {
-  return (node['~standard'] as Description | undefined)?.vendor;
+function vendorOf(node: SchemaDescription): unknown {
+  return (node['~standard'] as SchemaDescription | undefined)?.vendor;
 }
 
 function propertiesOf({
@@ -240,10 +250,10 @@ function propertiesOf({
   entries,
   required = [],
   optional = [],
-}: Description): readonly (readonly [string, unknown])[] {
-  const byName = callIfFunction(shape) ?? entries;
-  if (isRecord(byName)) return Object.entries(byName as Description);
-  return [required, optional].flat().map((property) => [String((property as Description).key), property]);
+}: SchemaDescription): readonly (readonly [string, unknown])[] {
+  const schemasByName = callIfFunction(shape) ?? entries;
+  if (isRecord(schemasByName)) return Object.entries(schemasByName as SchemaDescription);
+  return [required, optional].flat().map((property) => [String((property as SchemaDescription).key), property]);
 }
 
 function callIfFunction(part: unknown): unknown {

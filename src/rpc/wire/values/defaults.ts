@@ -34,25 +34,25 @@ export function withDefaults(
 ): unknown {
   if (value === undefined) return keepsUndefined ? value : checked;
   if (!mayLackDefaults(value, checked)) return value;
-  const lookups: Lookups = new Map();
-  const filled = (): unknown => {
-    fillDefaults(value, checked, { lookups, keepsUndefined, staysAbsent, parents: [] });
+  const keyLookups: KeyLookups = new Map();
+  const fillAndReturnValue = (): unknown => {
+    fillDefaults(value, checked, { lookups: keyLookups, keepsUndefined, staysAbsent, parents: [] });
     return value;
   };
   try {
-    const outcome = check(withLookupRecording(value, lookups));
-    if (outcome instanceof Promise) return outcome.then(filled, filled);
+    const checkResult = check(withLookupRecording(value, keyLookups));
+    if (checkResult instanceof Promise) return checkResult.then(fillAndReturnValue, fillAndReturnValue);
   } catch {
     // The schema has already accepted the original value. This second run only records which
     // properties it reads, so an error does not matter.
   }
-  return filled();
+  return fillAndReturnValue();
 }
 
 type Properties = Record<string, unknown>;
 
 /** For each object in the response, the absent properties that the schema tried to read. */
-type Lookups = Map<unknown, Set<string | symbol>>;
+type KeyLookups = Map<unknown, Set<string | symbol>>;
 
 /**
  * Whether the schema's output `checked` may have a part that is missing from `value`. This runs for
@@ -71,10 +71,10 @@ function mayLackDefaults(value: unknown, checked: unknown): boolean {
   if (ArrayBuffer.isView(checked)) return false;
   let hasKeys = false;
   for (const key in checked) {
-    const own = (value as Properties)[key];
+    const sentValue = (value as Properties)[key];
     hasKeys = true;
-    if (own === undefined && (checked as Properties)[key] !== undefined) return true;
-    if (typeof own === 'object' && mayLackDefaults(own, (checked as Properties)[key])) return true;
+    if (sentValue === undefined && (checked as Properties)[key] !== undefined) return true;
+    if (typeof sentValue === 'object' && mayLackDefaults(sentValue, (checked as Properties)[key])) return true;
   }
   return (
     !hasKeys &&
@@ -101,29 +101,29 @@ function itemsMayLackDefaults(items: readonly unknown[], checked: readonly unkno
  * Returns a deep copy of a value in which each object is a proxy that records reads of absent
  * properties in `lookups`.
  */
-function withLookupRecording(value: unknown, lookups: Lookups): unknown {
+function withLookupRecording(value: unknown, lookups: KeyLookups): unknown {
   if (isMapObject(value)) return new Map(Array.from(value, ([key, item]) => [key, withLookupRecording(item, lookups)]));
   if (isCollection(value)) {
     const items = Array.from(value.values(), (item) => withLookupRecording(item, lookups));
     return Array.isArray(value) ? items : new Set(items);
   }
   if (!isRecord(value)) return value;
-  const copy: Properties = {};
+  const objectCopy: Properties = {};
   for (const [key, item] of Object.entries(value as Properties))
-    setEntry(copy, key, withLookupRecording(item, lookups));
+    setEntry(objectCopy, key, withLookupRecording(item, lookups));
   const recordLookup = (key: string | symbol): string | symbol => {
-    if (Reflect.get(copy, key) === undefined) lookups.set(value, (lookups.get(value) ?? new Set()).add(key));
+    if (Reflect.get(objectCopy, key) === undefined) lookups.set(value, (lookups.get(value) ?? new Set()).add(key));
     return key;
   };
-  return new Proxy(copy, {
-    get: (_, key) => Reflect.get(copy, recordLookup(key)),
-    has: (_, key) => recordLookup(key) in copy,
-    getOwnPropertyDescriptor: (_, key) => Reflect.getOwnPropertyDescriptor(copy, recordLookup(key)),
+  return new Proxy(objectCopy, {
+    get: (_, key) => Reflect.get(objectCopy, recordLookup(key)),
+    has: (_, key) => recordLookup(key) in objectCopy,
+    getOwnPropertyDescriptor: (_, key) => Reflect.getOwnPropertyDescriptor(objectCopy, recordLookup(key)),
   });
 }
 
 interface FillContext extends Omit<DefaultSource, 'check'> {
-  readonly lookups: Lookups;
+  readonly lookups: KeyLookups;
   /** The keys that lead to the value that is being filled. */
   readonly parents: ValuePath;
 }
@@ -134,21 +134,22 @@ function fillDefaults(value: unknown, checked: unknown, context: FillContext): v
   if (isRecord(value) && isRecord(checked)) {
     for (const [key, item] of Object.entries(checked as Properties)) {
       const isSent = Object.hasOwn(value as Properties, key);
-      const own = isSent ? (value as Properties)[key] : undefined;
-      if (own !== undefined || (isSent && keepsUndefined))
-        fillDefaults(own, item, { ...context, parents: [...parents, key] });
+      const sentValue = isSent ? (value as Properties)[key] : undefined;
+      if (sentValue !== undefined || (isSent && keepsUndefined))
+        fillDefaults(sentValue, item, { ...context, parents: [...parents, key] });
       else if (item !== undefined && lookups.get(value)?.has(key) && !staysAbsent(parents, key))
         setEntry<unknown>(value as Properties, key, item);
     }
   } else if (isCollection(value) && isCollection(checked)) {
-    const others = [...checked.values()];
-    const counterparts = pairItems([...value.values()], others);
-    const hasDefault = !keepsUndefined && others.length === counterparts.length && !others.includes(undefined);
+    const checkedItems = [...checked.values()];
+    const counterparts = pairItems([...value.values()], checkedItems);
+    const hasDefault =
+      !keepsUndefined && checkedItems.length === counterparts.length && !checkedItems.includes(undefined);
     const itemContext = { ...context, parents: [...parents, undefined] };
     for (const [index, [key, item]] of [...value.entries()].entries()) {
       if (item !== undefined) fillDefaults(item, counterparts[index], itemContext);
-      else if (hasDefault && Array.isArray(value)) value[index] = others[index];
-      else if (hasDefault && isMapObject(value)) value.set(key, others[index]);
+      else if (hasDefault && Array.isArray(value)) value[index] = checkedItems[index];
+      else if (hasDefault && isMapObject(value)) value.set(key, checkedItems[index]);
     }
   }
 }
@@ -162,22 +163,22 @@ function pairItems(items: readonly unknown[], others: readonly unknown[]): reado
   const keys = new Set(
     items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])),
   );
-  const column = (list: readonly unknown[], key: string): string[] =>
+  const columnOf = (list: readonly unknown[], key: string): string[] =>
     list.map((item) => toText((item as Properties | undefined)?.[key]));
   const columns = [...keys]
     .slice(0, MAX_COMPARED_KEYS)
-    .map((key) => [column(items, key), column(others, key)] as const);
-  const unchanged = columns.filter(([own, other]) =>
+    .map((key) => [columnOf(items, key), columnOf(others, key)] as const);
+  const unchangedColumns = columns.filter(([own, other]) =>
     own.length < other.length ? isMultisetSubset(own, other) : isMultisetSubset(other, own),
   );
-  const rowOf = (side: 0 | 1, index: number): string => unchanged.map((sides) => sides[side][index]).join();
-  const byRow = new Map<string, unknown[]>();
+  const rowOf = (side: 0 | 1, index: number): string => unchangedColumns.map((sides) => sides[side][index]).join();
+  const itemsByRow = new Map<string, unknown[]>();
   for (let index = others.length - 1; index >= 0; index--) {
-    const row = rowOf(1, index);
-    if (byRow.get(row)?.push(others[index]) === undefined) byRow.set(row, [others[index]]);
+    const rowKey = rowOf(1, index);
+    if (itemsByRow.get(rowKey)?.push(others[index]) === undefined) itemsByRow.set(rowKey, [others[index]]);
   }
-  const paired = items.map((_, index) => byRow.get(rowOf(0, index))?.pop());
-  return paired.includes(undefined) && items.length === others.length ? others : paired;
+  const pairedItems = items.map((_, index) => itemsByRow.get(rowOf(0, index))?.pop());
+  return pairedItems.includes(undefined) && items.length === others.length ? others : pairedItems;
 }
 
 /**

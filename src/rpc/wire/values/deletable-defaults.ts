@@ -23,13 +23,13 @@ export type ValuePath = readonly (string | undefined)[];
  */
 export class DeletableDefaults {
   readonly #schema: object;
-  readonly #declared: DeclaredDefaults;
-  readonly #hashes: readonly number[];
+  readonly #declaredDefaults: DeclaredDefaults;
+  readonly #labelHashes: readonly number[];
 
   constructor(schema: object) {
     this.#schema = schema;
-    this.#declared = declaredDefaults(schema);
-    this.#hashes = [...this.#declared]
+    this.#declaredDefaults = declaredDefaults(schema);
+    this.#labelHashes = [...this.#declaredDefaults]
       .filter(([, one]) => one.hasDefault && one.isDeletable)
       .map(([label]) => hashText(label));
   }
@@ -40,8 +40,8 @@ export class DeletableDefaults {
    */
   write(writer: ByteWriter, value: unknown): void {
     if (typeof value !== 'object' || !(isRecord(value) || isCollection(value))) return;
-    writer.writeVarint(this.#hashes.length);
-    for (const hash of this.#hashes) writer.writeUint32(hash);
+    writer.writeVarint(this.#labelHashes.length);
+    for (const hash of this.#labelHashes) writer.writeUint32(hash);
   }
 
   /**
@@ -50,21 +50,21 @@ export class DeletableDefaults {
    */
   read(reader: ByteReader): StaysAbsent {
     const hashes =
-      this.#hashes.length === 0 || reader.remaining === 0
-        ? this.#hashes
+      this.#labelHashes.length === 0 || reader.remaining === 0
+        ? this.#labelHashes
         : Array.from({ length: reader.readCount(4) }, () => reader.readUint32());
-    let listed: ReadonlySet<number> | undefined;
+    let listedHashes: ReadonlySet<number> | undefined;
     // Schema positions are cached for one response only, because a recursive schema has an
     // unlimited number of them.
-    let root: SchemaPosition | undefined;
+    let rootPosition: SchemaPosition | undefined;
     const isListed = (label: string): boolean => {
-      const property = this.#declared.get(label);
-      listed ??= new Set(hashes);
-      return property?.hasDefault === true && property.isDeletable && listed.has(hashText(label));
+      const property = this.#declaredDefaults.get(label);
+      listedHashes ??= new Set(hashes);
+      return property?.hasDefault === true && property.isDeletable && listedHashes.has(hashText(label));
     };
     return (parents, name) => {
-      root ??= new SchemaPosition([{ node: this.#schema, name: '' }]);
-      const { labels, hasDefault } = parents.reduce((position, key) => position.child(key), root).child(name);
+      rootPosition ??= new SchemaPosition([{ node: this.#schema, name: '' }]);
+      const { labels, hasDefault } = parents.reduce((position, key) => position.child(key), rootPosition).child(name);
       if (labels.length === 0) return isListed(this.#guessLabel(parents, name));
       // If the property has no default, its value in the schema's output can only come from running
       // a transformation a second time, so it must not be added.
@@ -78,7 +78,9 @@ export class DeletableDefaults {
    */
   #guessLabel(parents: ValuePath, name: string): string {
     return labelOf(
-      parents.findLast((parent) => parent !== undefined && this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '',
+      parents.findLast(
+        (parent) => parent !== undefined && this.#declaredDefaults.get(labelOf(parent, name))?.hasDefault,
+      ) ?? '',
       name,
     );
   }

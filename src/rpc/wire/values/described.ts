@@ -11,20 +11,20 @@ import { formatPath, ValueMismatch } from './mismatch.ts';
  * type (`conform.ts`).
  */
 export class DescribedTypes {
-  readonly #texts: readonly string[];
-  readonly #types: LayoutType[] = [];
+  readonly #shapeTexts: readonly string[];
+  readonly #parsedTypes: LayoutType[] = [];
 
   /**
    * @param texts the layout text of each type, including its limits. The types refer to each other
    * by their index in this list.
    */
   constructor(texts: readonly string[]) {
-    this.#texts = texts;
+    this.#shapeTexts = texts;
   }
 
   /** Validates a value against the type with this index, and encodes it. @throws ValueMismatch */
   write(writer: ByteWriter, index: number, value: unknown): void {
-    writeAny(writer, conform(value, this.#type(index), this.#outgoing));
+    writeAny(writer, conform(value, this.#typeAt(index), this.#outgoingTable));
   }
 
   /**
@@ -33,7 +33,7 @@ export class DescribedTypes {
   read(reader: ByteReader, index: number): Untyped {
     const value = readAny(reader);
     try {
-      return conform(value, this.#type(index), this.#table);
+      return conform(value, this.#typeAt(index), this.#typeTable);
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
       throw new MalformedBytesError(
@@ -42,15 +42,15 @@ export class DescribedTypes {
     }
   }
 
-  #type(index: number): LayoutType {
-    this.#types[index] ??= readLayoutType(this.#texts[index] as string);
-    return this.#types[index];
+  #typeAt(index: number): LayoutType {
+    this.#parsedTypes[index] ??= readLayoutType(this.#shapeTexts[index] as string);
+    return this.#parsedTypes[index];
   }
 
-  readonly #table: TypeTable = {
-    resolve: (type) => (type.kind === 'reference' ? this.#type(Number(type.name)) : type),
+  readonly #typeTable: TypeTable = {
+    resolve: (type) => (type.kind === 'reference' ? this.#typeAt(Number(type.name)) : type),
   };
-  readonly #outgoing: TypeTable = { ...this.#table, isOutgoing: true };
+  readonly #outgoingTable: TypeTable = { ...this.#typeTable, isOutgoing: true };
 }
 
 /**

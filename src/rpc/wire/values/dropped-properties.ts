@@ -6,16 +6,16 @@ import { isRecord } from './containers.ts';
  * value.
  */
 export class DroppedProperties {
-  readonly #copies = new Map<unknown, unknown>();
-  readonly #names = new Map<unknown, ReadonlySet<string>>();
+  readonly #copiesByValue = new Map<unknown, unknown>();
+  readonly #droppedNames = new Map<unknown, ReadonlySet<string>>();
 
   /** The names of the dropped properties of all objects. */
   get names(): readonly string[] {
-    return [...this.#names.values()].flatMap((names) => [...names]);
+    return [...this.#droppedNames.values()].flatMap((names) => [...names]);
   }
 
   of(object: unknown): ReadonlySet<string> | undefined {
-    return this.#names.get(object);
+    return this.#droppedNames.get(object);
   }
 
   /**
@@ -23,18 +23,18 @@ export class DroppedProperties {
    * before are skipped.
    */
   add(value: unknown, copy: unknown): this {
-    if (value === copy || typeof value !== 'object' || this.#copies.get(value) === copy) return this;
-    this.#copies.set(value, copy);
+    if (value === copy || typeof value !== 'object' || this.#copiesByValue.get(value) === copy) return this;
+    this.#copiesByValue.set(value, copy);
     if (isCollection(value) && isCollection(copy)) {
-      const copies = [...copy];
-      for (const [index, item] of [...value].entries()) this.add(item, copies[index]);
+      const copiedItems = [...copy];
+      for (const [index, item] of [...value].entries()) this.add(item, copiedItems[index]);
     } else if (isRecord(value) && isRecord(copy)) {
-      const names = new Set<string>();
+      const droppedNames = new Set<string>();
       for (const [key, item] of Object.entries(value as object)) {
         if (Object.hasOwn(copy as object, key)) this.add(item, Reflect.get(copy as object, key));
-        else if (item !== undefined) names.add(key);
+        else if (item !== undefined) droppedNames.add(key);
       }
-      this.#names.set(value, names);
+      this.#droppedNames.set(value, droppedNames);
     }
     return this;
   }

@@ -52,9 +52,9 @@ export function jsonCodec<T>(
         throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
       const bytes = reader.readRest();
       expectWithinLimits(bytes, limits);
-      const text = bytes.toString();
+      const jsonText = bytes.toString();
       try {
-        return read(text === '' ? {} : JSON.parse(text));
+        return read(jsonText === '' ? {} : JSON.parse(jsonText));
       } catch (error) {
         throw new MalformedBytesError(isError(error) ? error.message : String(error));
       }
@@ -84,12 +84,13 @@ function expectWithinLimits(bytes: Buffer, { maxKeys = bytes.length, maxWidth = 
   if (keys > maxKeys) throw new MalformedBytesError(`the JSON has more than ${maxKeys} keys`);
   if (width > maxWidth) throw new MalformedBytesError(`the JSON has an object with more than ${maxWidth} keys`);
   if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
-  if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
+  if (depth > MAX_JSON_DEPTH)
+    throw new MalformedBytesError(`the JSON is nested more than ${MAX_JSON_DEPTH} levels deep`);
   if (containers > MAX_CONTAINERS)
     throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
 }
 
-const MAX_DEPTH = 16;
+const MAX_JSON_DEPTH = 16;
 /**
  * The most objects and arrays in one JSON message. A cluster's member list has two per node, and a
  * statistics report has a few dozen per method.

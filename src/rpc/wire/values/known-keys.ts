@@ -20,52 +20,55 @@ export interface KeyList {
  * budget.
  */
 export class KeyListCache {
-  readonly #written: { readonly keys: readonly string[]; readonly bytes: Uint8Array }[] = [];
-  readonly #read: {
+  readonly #writtenLists: { readonly keys: readonly string[]; readonly bytes: Uint8Array }[] = [];
+  readonly #readLists: {
     readonly list: KeyList;
     readonly bytes: Uint8Array;
     readonly memory: number;
     readonly wideBytes: number;
   }[] = [];
-  readonly #encode: (writer: ByteWriter, keys: readonly string[]) => void;
-  readonly #decode: (reader: ByteReader) => KeyList;
+  readonly #encodeKeys: (writer: ByteWriter, keys: readonly string[]) => void;
+  readonly #decodeKeys: (reader: ByteReader) => KeyList;
 
   /** `encode` and `decode` are called for the key lists that are not in the cache. */
   constructor(encode: (writer: ByteWriter, keys: readonly string[]) => void, decode: (reader: ByteReader) => KeyList) {
-    this.#encode = encode;
-    this.#decode = decode;
+    this.#encodeKeys = encode;
+    this.#decodeKeys = decode;
   }
 
   /** Encodes a key list. `listIndex` is the number of key lists that precede it in the message. */
   write(writer: ByteWriter, listIndex: number, keys: readonly string[]): void {
-    const known = this.#written[listIndex];
-    if (known !== undefined && areSameKeys(known.keys, keys)) return writer.writeRaw(known.bytes);
+    const cachedList = this.#writtenLists[listIndex];
+    if (cachedList !== undefined && areSameKeys(cachedList.keys, keys)) return writer.writeRaw(cachedList.bytes);
     const { position } = writer;
-    this.#encode(writer, keys);
+    this.#encodeKeys(writer, keys);
     if (isWorthKeeping(listIndex, writer.position - position))
-      this.#written[listIndex] = { keys, bytes: new Uint8Array(writer.buffer.subarray(position, writer.position)) };
+      this.#writtenLists[listIndex] = {
+        keys,
+        bytes: new Uint8Array(writer.buffer.subarray(position, writer.position)),
+      };
   }
 
   /** Decodes a key list. `listIndex` is the number of key lists that precede it in the message. */
   read(reader: ByteReader, listIndex: number): KeyList {
-    const known = this.#read[listIndex];
-    if (known !== undefined && beginsWith(reader, known.bytes)) {
-      reader.skip(known.bytes.length);
-      reader.take(known.memory);
-      reader.wideTextBytes += known.wideBytes;
-      return known.list;
+    const cachedList = this.#readLists[listIndex];
+    if (cachedList !== undefined && beginsWith(reader, cachedList.bytes)) {
+      reader.skip(cachedList.bytes.length);
+      reader.take(cachedList.memory);
+      reader.wideTextBytes += cachedList.wideBytes;
+      return cachedList.list;
     }
     const { position, memoryTaken, wideTextBytes } = reader;
-    const list = this.#decode(reader);
-    if (!isWorthKeeping(listIndex, reader.position - position)) return list;
-    const bytes = new Uint8Array(reader.bytes.subarray(position, reader.position));
-    this.#read[listIndex] = {
-      list,
-      bytes,
+    const keyList = this.#decodeKeys(reader);
+    if (!isWorthKeeping(listIndex, reader.position - position)) return keyList;
+    const encodedKeys = new Uint8Array(reader.bytes.subarray(position, reader.position));
+    this.#readLists[listIndex] = {
+      list: keyList,
+      bytes: encodedKeys,
       memory: reader.memoryTaken - memoryTaken,
       wideBytes: reader.wideTextBytes - wideTextBytes,
     };
-    return list;
+    return keyList;
   }
 }
 
@@ -86,8 +89,8 @@ function beginsWith({ bytes, position, end }: ByteReader, expected: Uint8Array):
  * make a codec retain.
  */
 function isWorthKeeping(listIndex: number, bytes: number): boolean {
-  return listIndex < MAX_LISTS && bytes <= MAX_LIST_BYTES;
+  return listIndex < MAX_CACHED_KEY_LISTS && bytes <= MAX_LIST_BYTES;
 }
 
-const MAX_LISTS = 8;
+const MAX_CACHED_KEY_LISTS = 8;
 const MAX_LIST_BYTES = 256;

@@ -65,23 +65,25 @@ export function toEncodeError(method: string, root: string, error: unknown): Rpc
  */
 export function toDecodeError(method: string, root: string, error: unknown): MalformedBytesError {
   const { message } = RpcError.from(error);
-  const text = `${method}: ${root || 'request'}: ${message}`;
-  return error instanceof UnknownValueError ? new UnknownValueError(text) : new MalformedBytesError(text);
+  const errorMessage = `${method}: ${root || 'request'}: ${message}`;
+  return error instanceof UnknownValueError
+    ? new UnknownValueError(errorMessage)
+    : new MalformedBytesError(errorMessage);
 }
 
 function describeMismatch(value: unknown, expected: Expected): string {
   if (typeof expected !== 'string') {
-    const got = typeof value === 'string' ? quote(value) : describe(value);
-    return `expected ${expected.length === 1 ? '' : 'one of '}${expected.map(literalText).join(', ')}, got ${got}`;
+    const actualText = typeof value === 'string' ? quote(value) : describeValue(value);
+    return `expected ${expected.length === 1 ? '' : 'one of '}${expected.map(literalText).join(', ')}, got ${actualText}`;
   }
   if (typeof value === 'bigint' && expected === 'a bigint')
     return 'expected a bigint of at most 65536 bytes, got a longer one';
   if (Array.isArray(value) && expected.startsWith('an array of '))
     return `expected ${expected}, got one of ${value.length}`;
-  return `expected ${expected}, got ${describe(value)}`;
+  return `expected ${expected}, got ${describeValue(value)}`;
 }
 
-function describe(value: unknown): string {
+function describeValue(value: unknown): string {
   switch (typeof value) {
     case 'undefined':
       return 'undefined';
@@ -91,7 +93,7 @@ function describe(value: unknown): string {
     case 'boolean':
       return `the ${typeof value} ${String(value)}`;
     case 'bigint':
-      return BigInt.asIntN(SHOWN_BITS, value) === value ? `the bigint ${value}` : 'a long bigint';
+      return BigInt.asIntN(MAX_SHOWN_BIGINT_BITS, value) === value ? `the bigint ${value}` : 'a long bigint';
     default:
       return `a ${typeof value}`;
   }
@@ -125,23 +127,23 @@ function quote(text: string): string {
  * long path is omitted.
  */
 export function formatPath(root: string, path: readonly (string | number)[]): string {
-  const isLong = path.length > 16;
-  const text = appendPath(root, isLong ? path.slice(0, 8) : path);
-  return isLong ? `${text}…${appendPath('', path.slice(-4))}` : text;
+  const isLongPath = path.length > 16;
+  const pathText = appendPath(root, isLongPath ? path.slice(0, 8) : path);
+  return isLongPath ? `${pathText}…${appendPath('', path.slice(-4))}` : pathText;
 }
 
 function appendPath(root: string, path: readonly (string | number)[]): string {
-  let text = root;
+  let pathText = root;
   for (const part of path) {
-    if (typeof part === 'number') text += `[${part}]`;
-    else if (!/^[A-Za-z_$][\w$]*$/u.test(part)) text += `[${JSON.stringify(part)}]`;
-    else text += text === '' ? part : `.${part}`;
+    if (typeof part === 'number') pathText += `[${part}]`;
+    else if (!/^[A-Za-z_$][\w$]*$/u.test(part)) pathText += `[${JSON.stringify(part)}]`;
+    else pathText += pathText === '' ? part : `.${part}`;
   }
-  return text;
+  return pathText;
 }
 
 /** Error messages show the value of a bigint only if it fits into this many bits. */
-const SHOWN_BITS = 128;
+const MAX_SHOWN_BIGINT_BITS = 128;
 
 /** An RpcError whose details have a service's own error type. */
 export type TypedError<T> = RpcError & { readonly details: T };
@@ -200,7 +202,7 @@ export function receivedOutOfLimits(value: unknown, expected: string, name: stri
 
 function describeSize(value: unknown): string {
   if (typeof value === 'string')
-    return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${countCodePoints(value)}`;
+    return `'${value.slice(0, MAX_SHOWN_CHARACTERS)}${value.length > MAX_SHOWN_CHARACTERS ? '…' : ''}' of length ${countCodePoints(value)}`;
   if (typeof value === 'number') return String(value);
   if (typeof value === 'bigint') return describeBigint(value);
   if (isBytes(value)) return `${value.length} bytes`;
@@ -210,10 +212,12 @@ function describeSize(value: unknown): string {
 }
 
 function describeBigint(value: bigint): string {
-  return BigInt.asIntN(SHOWN_BITS, value) === value ? String(value) : `a bigint of more than ${SHOWN_BITS} bits`;
+  return BigInt.asIntN(MAX_SHOWN_BIGINT_BITS, value) === value
+    ? String(value)
+    : `a bigint of more than ${MAX_SHOWN_BIGINT_BITS} bits`;
 }
 
 /**
  * How many characters of a string an error message shows, which is enough to recognize the string.
  */
-const MAX_SHOWN = 40;
+const MAX_SHOWN_CHARACTERS = 40;

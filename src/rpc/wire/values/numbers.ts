@@ -23,15 +23,15 @@ export function writeBigint(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeBigint} wrote. */
 export function readBigint(reader: ByteReader): bigint {
-  const length = reader.readVarint();
-  if (length > MAX_BIGINT_BYTES)
-    throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
-  const start = reader.skip(length);
-  reader.take(BIGINT_MEMORY);
-  if (length <= 8) return readSmallBigint(reader.bytes, start, length);
-  if (length <= MAX_WORDWISE_BYTES) return readWords(reader.bytes, start, length);
-  const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
-  return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
+  const byteLength = reader.readVarint();
+  if (byteLength > MAX_BIGINT_BYTES)
+    throw new MalformedBytesError(`a bigint claims ${byteLength} bytes, the limit is ${MAX_BIGINT_BYTES}`);
+  const start = reader.skip(byteLength);
+  reader.take(BIGINT_MEMORY_BYTES);
+  if (byteLength <= 8) return readSmallBigint(reader.bytes, start, byteLength);
+  if (byteLength <= MAX_WORDWISE_BYTES) return readWords(reader.bytes, start, byteLength);
+  const bigEndianBytes = Buffer.from(reader.bytes.subarray(start, start + byteLength)).reverse();
+  return BigInt.asIntN(byteLength * 8, BigInt(`0x${bigEndianBytes.toString('hex')}`));
 }
 
 /**
@@ -45,11 +45,16 @@ function writeSmallBigint(writer: ByteWriter, value: bigint): void {
   const { buffer, position } = writer;
   writer.position = position + 1;
   writeLong(writer, value);
-  const fill = (buffer[position + 8] as number) >= 0x80 ? 0xff : 0;
-  let length = 8;
-  while (length > 0 && buffer[position + length] === fill && signOf(buffer, position, length - 1) === fill) length--;
-  buffer[position] = length;
-  writer.position = position + 1 + length;
+  const signFillByte = (buffer[position + 8] as number) >= 0x80 ? 0xff : 0;
+  let byteLength = 8;
+  while (
+    byteLength > 0 &&
+    buffer[position + byteLength] === signFillByte &&
+    signOf(buffer, position, byteLength - 1) === signFillByte
+  )
+    byteLength--;
+  buffer[position] = byteLength;
+  writer.position = position + 1 + byteLength;
 }
 
 /**
@@ -63,8 +68,8 @@ function signOf(buffer: Buffer, position: number, length: number): number {
 /** Reads a bigint of at most 8 bytes, by extending its sign to 64 bits. */
 function readSmallBigint(bytes: Buffer, start: number, length: number): bigint {
   if (length === 0) return 0n;
-  const fill = (bytes[start + length - 1] as number) >= 0x80 ? 0xff : 0;
-  for (let i = 0; i < 8; i++) INT64_SCRATCH[i] = i < length ? (bytes[start + i] as number) : fill;
+  const signFillByte = (bytes[start + length - 1] as number) >= 0x80 ? 0xff : 0;
+  for (let i = 0; i < 8; i++) INT64_SCRATCH[i] = i < length ? (bytes[start + i] as number) : signFillByte;
   return readSignedLong(INT64_SCRATCH, 0);
 }
 
@@ -73,9 +78,10 @@ function readSmallBigint(bytes: Buffer, start: number, length: number): bigint {
  * sign, and may have fewer than 8 bytes.
  */
 function readWords(bytes: Buffer, start: number, length: number): bigint {
-  let at = (length - 1) & ~7;
-  let value = readSmallBigint(bytes, start + at, length - at);
-  for (at -= 8; at >= 0; at -= 8) value = (value << 64n) | readUnsignedLong(bytes, start + at);
+  let wordOffset = (length - 1) & ~7;
+  let value = readSmallBigint(bytes, start + wordOffset, length - wordOffset);
+  for (wordOffset -= 8; wordOffset >= 0; wordOffset -= 8)
+    value = (value << 64n) | readUnsignedLong(bytes, start + wordOffset);
   return value;
 }
 
@@ -86,19 +92,20 @@ function readWords(bytes: Buffer, start: number, length: number): bigint {
 const MAX_WORDWISE_BYTES = 64;
 
 function writeLargeBigint(writer: ByteWriter, value: bigint): boolean {
-  const negative = value < 0n;
+  const isNegative = value < 0n;
   // ~value inverts the bits and is not negative: its digits, inverted again, are the two's
   // complement.
-  const magnitude = negative ? ~value : value;
+  const magnitude = isNegative ? ~value : value;
   const hex = magnitude.toString(16);
   if (hex.length / 2 > MAX_BIGINT_BYTES) return false;
-  const digits = Buffer.from(hex.length % 2 === 0 ? hex : `0${hex}`, 'hex').reverse();
-  const needsSign = (digits[digits.length - 1] as number) >= 0x80;
-  if (digits.length + (needsSign ? 1 : 0) > MAX_BIGINT_BYTES) return false;
-  if (negative) for (let i = 0; i < digits.length; i++) digits[i] = ~(digits[i] as number);
-  writer.writeVarint(digits.length + (needsSign ? 1 : 0));
-  writer.writeRaw(digits);
-  if (needsSign) writer.writeUint8(negative ? 0xff : 0);
+  const littleEndianBytes = Buffer.from(hex.length % 2 === 0 ? hex : `0${hex}`, 'hex').reverse();
+  const needsSignByte = (littleEndianBytes[littleEndianBytes.length - 1] as number) >= 0x80;
+  if (littleEndianBytes.length + (needsSignByte ? 1 : 0) > MAX_BIGINT_BYTES) return false;
+  if (isNegative)
+    for (let i = 0; i < littleEndianBytes.length; i++) littleEndianBytes[i] = ~(littleEndianBytes[i] as number);
+  writer.writeVarint(littleEndianBytes.length + (needsSignByte ? 1 : 0));
+  writer.writeRaw(littleEndianBytes);
+  if (needsSignByte) writer.writeUint8(isNegative ? 0xff : 0);
   return true;
 }
 
@@ -146,12 +153,12 @@ function writeVarint32(writer: ByteWriter, value: number): void {
   writer.ensure(5);
   const { buffer } = writer;
   let { position } = writer;
-  let rest = value;
-  while (rest >= 0x80) {
-    buffer[position++] = rest | 0x80;
-    rest >>>= 7;
+  let remainingBits = value;
+  while (remainingBits >= 0x80) {
+    buffer[position++] = remainingBits | 0x80;
+    remainingBits >>>= 7;
   }
-  buffer[position++] = rest;
+  buffer[position++] = remainingBits;
   writer.position = position;
 }
 
@@ -165,24 +172,24 @@ function outOfRange(min: number, max: number): MalformedBytesError {
  */
 function writeLong(writer: ByteWriter, value: bigint): void {
   writer.ensure(8);
-  SIGNED[0] = value;
-  putWord(writer.buffer, writer.position, WORDS[LOW] as number);
-  putWord(writer.buffer, writer.position + 4, WORDS[1 - LOW] as number);
+  SIGNED_SCRATCH[0] = value;
+  putWord(writer.buffer, writer.position, SCRATCH_WORDS[LOW] as number);
+  putWord(writer.buffer, writer.position + 4, SCRATCH_WORDS[1 - LOW] as number);
   writer.position += 8;
 }
 
 /** The 8 bytes at a position as a signed bigint. */
 function readSignedLong(bytes: Buffer, at: number): bigint {
-  WORDS[LOW] = wordAt(bytes, at);
-  WORDS[1 - LOW] = wordAt(bytes, at + 4);
-  return SIGNED[0] as bigint;
+  SCRATCH_WORDS[LOW] = wordAt(bytes, at);
+  SCRATCH_WORDS[1 - LOW] = wordAt(bytes, at + 4);
+  return SIGNED_SCRATCH[0] as bigint;
 }
 
 /** The 8 bytes at a position as an unsigned bigint. */
 function readUnsignedLong(bytes: Buffer, at: number): bigint {
-  WORDS[LOW] = wordAt(bytes, at);
-  WORDS[1 - LOW] = wordAt(bytes, at + 4);
-  return UNSIGNED[0] as bigint;
+  SCRATCH_WORDS[LOW] = wordAt(bytes, at);
+  SCRATCH_WORDS[1 - LOW] = wordAt(bytes, at + 4);
+  return UNSIGNED_SCRATCH[0] as bigint;
 }
 
 function putWord(buffer: Buffer, at: number, word: number): void {
@@ -196,9 +203,9 @@ function putWord(buffer: Buffer, at: number, word: number): void {
  * Scratch memory for converting between a 64-bit bigint and two 32-bit words. All three arrays view
  * the same 8 bytes.
  */
-const SIGNED = new BigInt64Array(1);
-const UNSIGNED = new BigUint64Array(SIGNED.buffer);
-const WORDS = new Int32Array(SIGNED.buffer);
+const SIGNED_SCRATCH = new BigInt64Array(1);
+const UNSIGNED_SCRATCH = new BigUint64Array(SIGNED_SCRATCH.buffer);
+const SCRATCH_WORDS = new Int32Array(SIGNED_SCRATCH.buffer);
 
 /** Writes a bigint from -2^63 to 2^63 - 1 as 8 bytes. Returns `false` for anything else. */
 export function writeInt64(writer: ByteWriter, value: unknown): boolean {
@@ -209,7 +216,7 @@ export function writeInt64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeInt64} wrote. */
 export function readInt64(reader: ByteReader): bigint {
-  reader.take(BIGINT_MEMORY);
+  reader.take(BIGINT_MEMORY_BYTES);
   return readSignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -222,7 +229,7 @@ export function writeUint64(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeUint64} wrote. */
 export function readUint64(reader: ByteReader): bigint {
-  reader.take(BIGINT_MEMORY);
+  reader.take(BIGINT_MEMORY_BYTES);
   return readUnsignedLong(reader.bytes, reader.skip(8));
 }
 
@@ -272,4 +279,4 @@ export function readFloat32(reader: ByteReader): number {
 }
 
 /** The bytes that a bigint is charged to the decode budget. */
-const BIGINT_MEMORY = 24;
+const BIGINT_MEMORY_BYTES = 24;

@@ -18,54 +18,54 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
   const start = reader.skip(length);
-  reader.take(VIEW_MEMORY);
+  reader.take(VIEW_MEMORY_BYTES);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) {
-    reader.protectInput(length);
+    reader.lend(length);
     return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
   }
   if (length > LOOP_UP_TO_BYTES)
     return reader.isSharing ? copyToSlab(reader, start, length) : new Uint8Array(bytes.subarray(start, start + length));
-  const view = reader.dataViewIfHot();
+  const view = reader.viewIfOften();
   return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
 }
 
 function copyByWords(view: DataView, start: number, length: number): Uint8Array {
-  const copy = new Uint8Array(length);
-  let to = 0;
-  for (; to + 8 <= length; to += 8) {
-    const low = view.getInt32(start + to, true);
-    const high = view.getInt32(start + to + 4, true);
-    copy[to] = low;
-    copy[to | 1] = low >> 8;
-    copy[to | 2] = low >> 16;
-    copy[to | 3] = low >> 24;
-    copy[to | 4] = high;
-    copy[to | 5] = high >> 8;
-    copy[to | 6] = high >> 16;
-    copy[to | 7] = high >> 24;
+  const bytesCopy = new Uint8Array(length);
+  let targetOffset = 0;
+  for (; targetOffset + 8 <= length; targetOffset += 8) {
+    const lowWord = view.getInt32(start + targetOffset, true);
+    const highWord = view.getInt32(start + targetOffset + 4, true);
+    bytesCopy[targetOffset] = lowWord;
+    bytesCopy[targetOffset | 1] = lowWord >> 8;
+    bytesCopy[targetOffset | 2] = lowWord >> 16;
+    bytesCopy[targetOffset | 3] = lowWord >> 24;
+    bytesCopy[targetOffset | 4] = highWord;
+    bytesCopy[targetOffset | 5] = highWord >> 8;
+    bytesCopy[targetOffset | 6] = highWord >> 16;
+    bytesCopy[targetOffset | 7] = highWord >> 24;
   }
-  for (; to < length; to++) copy[to] = view.getUint8(start + to);
-  return copy;
+  for (; targetOffset < length; targetOffset++) bytesCopy[targetOffset] = view.getUint8(start + targetOffset);
+  return bytesCopy;
 }
 
 function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
-  const copy = new Uint8Array(length);
-  let to = 0;
+  const bytesCopy = new Uint8Array(length);
+  let targetOffset = 0;
   // The loop is unrolled to copy eight bytes per iteration, which takes half the time of a plain
   // loop.
-  for (let from = start; to + 8 <= length; to += 8, from += 8) {
-    copy[to] = bytes[from] as number;
-    copy[to + 1] = bytes[from + 1] as number;
-    copy[to + 2] = bytes[from + 2] as number;
-    copy[to + 3] = bytes[from + 3] as number;
-    copy[to + 4] = bytes[from + 4] as number;
-    copy[to + 5] = bytes[from + 5] as number;
-    copy[to + 6] = bytes[from + 6] as number;
-    copy[to + 7] = bytes[from + 7] as number;
+  for (let sourceOffset = start; targetOffset + 8 <= length; targetOffset += 8, sourceOffset += 8) {
+    bytesCopy[targetOffset] = bytes[sourceOffset] as number;
+    bytesCopy[targetOffset + 1] = bytes[sourceOffset + 1] as number;
+    bytesCopy[targetOffset + 2] = bytes[sourceOffset + 2] as number;
+    bytesCopy[targetOffset + 3] = bytes[sourceOffset + 3] as number;
+    bytesCopy[targetOffset + 4] = bytes[sourceOffset + 4] as number;
+    bytesCopy[targetOffset + 5] = bytes[sourceOffset + 5] as number;
+    bytesCopy[targetOffset + 6] = bytes[sourceOffset + 6] as number;
+    bytesCopy[targetOffset + 7] = bytes[sourceOffset + 7] as number;
   }
-  for (; to < length; to++) copy[to] = bytes[start + to] as number;
-  return copy;
+  for (; targetOffset < length; targetOffset++) bytesCopy[targetOffset] = bytes[start + targetOffset] as number;
+  return bytesCopy;
 }
 
 /**
@@ -75,20 +75,20 @@ function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
 function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Array {
   // This also replaces a slab that the application has detached by transferring it, because its
   // length is then 0.
-  if (slabUsed + length > slab.length) {
+  if (slabUsedBytes + length > slab.length) {
     slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
-    slabUsed = 0;
+    slabUsedBytes = 0;
     isSlabProtected = false;
   }
   if (!isSlabProtected) isSlabProtected = reader.protect?.(slab, length) ?? false;
-  reader.bytes.copy(slab, slabUsed, start, start + length);
-  const copy = new Uint8Array(slab.buffer, slabUsed, length);
-  slabUsed += length;
-  return copy;
+  reader.bytes.copy(slab, slabUsedBytes, start, start + length);
+  const bytesCopy = new Uint8Array(slab.buffer, slabUsedBytes, length);
+  slabUsedBytes += length;
+  return bytesCopy;
 }
 
 /** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
-const VIEW_MEMORY = 200;
+const VIEW_MEMORY_BYTES = 200;
 
 /**
  * Decoded byte arrays below this size are copied. A view would keep a whole chunk of input in
@@ -104,7 +104,7 @@ const LOOP_UP_TO_BYTES = 64;
 
 const SLAB_BYTES = 8_192;
 let slab: Buffer = Buffer.alloc(0);
-let slabUsed = 0;
+let slabUsedBytes = 0;
 let isSlabProtected = false;
 
 /** Writes one of `values` as its index. Returns `false` when the value is none of them. */
@@ -142,13 +142,13 @@ export function writeDate(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeDate} wrote. Numbers outside the range of Date are malformed. */
 export function readDate(reader: ByteReader): Date {
-  reader.take(DATE_MEMORY);
+  reader.take(DATE_MEMORY_BYTES);
   const date = new Date(reader.readFloat64());
   if (Number.isNaN(date.getTime())) throw new MalformedBytesError('a date is out of range');
   return date;
 }
 
-const DATE_MEMORY = 112;
+const DATE_MEMORY_BYTES = 112;
 
 /** Writes a boolean as one byte. Returns `false` when the value is not a boolean. */
 export function writeBoolean(writer: ByteWriter, value: unknown): boolean {

@@ -19,17 +19,19 @@ export function writeText(writer: ByteWriter, value: unknown): boolean {
 
 /** Reads what {@link writeText} wrote. Other bytes are malformed. */
 export function readText(reader: ByteReader): string {
-  const length = reader.readVarint();
-  const start = reader.skip(length);
-  const end = start + length;
+  const byteLength = reader.readVarint();
+  const startOffset = reader.skip(byteLength);
+  const endOffset = startOffset + byteLength;
   const { bytes } = reader;
-  reader.take(TEXT_MEMORY);
-  if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
-  if (length > MAX_SLICED_BYTES || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
+  reader.take(TEXT_MEMORY_BYTES);
+  if (byteLength <= SHORT_ASCII)
+    return readShortAscii(bytes, startOffset, byteLength) ?? readUtf8(reader, startOffset, endOffset);
+  if (byteLength > MAX_SLICED_BYTES || !isAscii(bytes, startOffset, endOffset))
+    return readUtf8(reader, startOffset, endOffset);
   // Slice the string from a larger part of the input that was decoded in one call. This takes a
   // third of the time of a native call for each string.
-  if (start < reader.latin1Start || end > reader.latin1End) reader.moveLatin1(start);
-  return reader.latin1.substring(start - reader.latin1Start, end - reader.latin1Start);
+  if (startOffset < reader.latin1Start || endOffset > reader.latin1End) reader.moveLatin1(startOffset);
+  return reader.latin1.substring(startOffset - reader.latin1Start, endOffset - reader.latin1Start);
 }
 
 /**
@@ -47,28 +49,28 @@ export function isShorterThan(text: string, limit: number): boolean {
 
 /** Counts the Unicode code points of a string. A lone surrogate counts as one. */
 export function countCodePoints(text: string): number {
-  let count = 0;
-  for (let i = 0; i < text.length; count++) i += (text.codePointAt(i) as number) > 0xffff ? 2 : 1;
-  return count;
+  let codePointCount = 0;
+  for (let i = 0; i < text.length; codePointCount++) i += (text.codePointAt(i) as number) > 0xffff ? 2 : 1;
+  return codePointCount;
 }
 
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const text = decodeText(reader, start, end);
-  const length = end - start;
+  const byteLength = end - start;
   // V8 stores a string with two bytes per character if any character is above U+00FF. Searching for
   // such a character would take time, so every string that is not pure ASCII is counted that way.
-  if (text.length !== length) reader.wideTextBytes += Math.max(0, text.length * 2 - length);
+  if (text.length !== byteLength) reader.wideTextBytes += Math.max(0, text.length * 2 - byteLength);
   return text;
 }
 
 function decodeText(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
-  const length = end - start;
-  if (length > LONG_TEXT) return readWithLoneSurrogates(reader, bytes.subarray(start, end));
+  const byteLength = end - start;
+  if (byteLength > LONG_TEXT_BYTES) return readWithLoneSurrogates(reader, bytes.subarray(start, end));
   const text = bytes.utf8Slice(start, end);
   // `utf8Slice` replaces invalid bytes, including lone surrogates, with U+FFFD. If that character
   // appears, decode the bytes again strictly.
-  return text.includes(REPLACEMENT) ? readWithLoneSurrogates(reader, bytes.subarray(start, end)) : text;
+  return text.includes(REPLACEMENT_CHARACTER) ? readWithLoneSurrogates(reader, bytes.subarray(start, end)) : text;
 }
 
 /**
@@ -78,9 +80,9 @@ function decodeText(reader: ByteReader, start: number, end: number): string {
  */
 export function decodeUtf8(bytes: Buffer): string | undefined {
   try {
-    if (bytes.length <= LONG_TEXT || isAscii(bytes, 0, bytes.length)) return STRICT_UTF8.decode(bytes);
+    if (bytes.length <= LONG_TEXT_BYTES || isAscii(bytes, 0, bytes.length)) return STRICT_UTF8_DECODER.decode(bytes);
     // On Node 20, a streaming decoder is faster for text that is not ASCII.
-    const decoder = new TextDecoder('utf-8', STRICT);
+    const decoder = new TextDecoder('utf-8', STRICT_DECODER_OPTIONS);
     return decoder.decode(bytes, { stream: true }) + decoder.decode();
   } catch {
     return undefined;
@@ -93,28 +95,29 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
  * has only one encoding.
  */
 function readWithLoneSurrogates(reader: ByteReader, bytes: Buffer): string {
-  const first = bytes.indexOf(SURROGATE_LEAD_BYTE);
-  let text = '';
-  let read = 0;
+  const firstLeadOffset = bytes.indexOf(SURROGATE_LEAD_BYTE);
+  let decodedText = '';
+  let decodedUpTo = 0;
   let isAfterHigh = false;
-  for (let at = first; at >= 0 && at + 2 < bytes.length; at++) {
-    if (bytes[at] !== SURROGATE_LEAD_BYTE) continue;
-    const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
-    if ((second & 0xe0) !== 0xa0 || (third & 0xc0) !== 0x80) continue;
-    reader.take(SURROGATE_MEMORY);
-    const isHigh = second < 0xb0;
-    if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
-    text +=
-      checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
-    isAfterHigh = isHigh;
-    read = at + 3;
+  for (let byteOffset = firstLeadOffset; byteOffset >= 0 && byteOffset + 2 < bytes.length; byteOffset++) {
+    if (bytes[byteOffset] !== SURROGATE_LEAD_BYTE) continue;
+    const [secondByte, thirdByte] = [bytes[byteOffset + 1] as number, bytes[byteOffset + 2] as number];
+    if ((secondByte & 0xe0) !== 0xa0 || (thirdByte & 0xc0) !== 0x80) continue;
+    reader.take(SURROGATE_MEMORY_BYTES);
+    const isHighSurrogate = secondByte < 0xb0;
+    if (isAfterHigh && !isHighSurrogate && byteOffset === decodedUpTo) throw new MalformedBytesError(NOT_UTF8_MESSAGE);
+    decodedText +=
+      checkedText(bytes.subarray(decodedUpTo, byteOffset)) +
+      String.fromCharCode(0xd000 | ((secondByte & 0x3f) << 6) | (thirdByte & 0x3f));
+    isAfterHigh = isHighSurrogate;
+    decodedUpTo = byteOffset + 3;
   }
-  return text + checkedText(bytes.subarray(read));
+  return decodedText + checkedText(bytes.subarray(decodedUpTo));
 }
 
 function checkedText(bytes: Buffer): string {
   const text = bytes.length === 0 ? '' : decodeUtf8(bytes);
-  if (text === undefined) throw new MalformedBytesError(NOT_UTF8);
+  if (text === undefined) throw new MalformedBytesError(NOT_UTF8_MESSAGE);
   return text;
 }
 
@@ -124,20 +127,21 @@ function checkedText(bytes: Buffer): string {
  * in place.
  */
 function patchLoneSurrogates(buffer: Buffer, start: number, value: string): void {
-  let at = start;
-  let afterHigh = 0;
+  let byteOffset = start;
+  let afterHighSurrogate = 0;
   // This loop uses arithmetic instead of branches. In mixed text the processor cannot predict the
   // branches, which would make the loop several times slower.
   for (let index = 0; index < value.length; index++) {
-    const code = value.charCodeAt(index);
-    const isLow = isBelow(code ^ 0xdc00, 0x400);
-    if (isLow !== afterHigh) writeSurrogate(buffer, at++ - 2 * afterHigh, value.charCodeAt(index - afterHigh));
-    afterHigh = isBelow(code ^ 0xd800, 0x400);
+    const codeUnit = value.charCodeAt(index);
+    const isLowSurrogate = isBelow(codeUnit ^ 0xdc00, 0x400);
+    if (isLowSurrogate !== afterHighSurrogate)
+      writeSurrogate(buffer, byteOffset++ - 2 * afterHighSurrogate, value.charCodeAt(index - afterHighSurrogate));
+    afterHighSurrogate = isBelow(codeUnit ^ 0xd800, 0x400);
     // Advance by the character's length in UTF-8. A surrogate pair takes four bytes, so each half
     // counts as two.
-    at += 3 - isBelow(code, 0x80) - isBelow(code, 0x800) - isLow - afterHigh;
+    byteOffset += 3 - isBelow(codeUnit, 0x80) - isBelow(codeUnit, 0x800) - isLowSurrogate - afterHighSurrogate;
   }
-  if (afterHigh === 1) writeSurrogate(buffer, at - 2, value.charCodeAt(value.length - 1));
+  if (afterHighSurrogate === 1) writeSurrogate(buffer, byteOffset - 2, value.charCodeAt(value.length - 1));
 }
 
 /** Returns 1 if `code` is below `limit`, and otherwise 0, without a branch. */
@@ -156,16 +160,23 @@ function writeSurrogate(buffer: Buffer, at: number, code: number): void {
  * one.
  */
 function isAscii(bytes: Buffer, start: number, end: number): boolean {
-  let at = start;
-  for (; at + 8 <= end; at += 8) {
-    const a = (bytes[at] as number) | (bytes[at + 1] as number) | (bytes[at + 2] as number) | (bytes[at + 3] as number);
-    const b =
-      (bytes[at + 4] as number) | (bytes[at + 5] as number) | (bytes[at + 6] as number) | (bytes[at + 7] as number);
-    if ((a | b) > 0x7f) return false;
+  let byteOffset = start;
+  for (; byteOffset + 8 <= end; byteOffset += 8) {
+    const firstQuadBits =
+      (bytes[byteOffset] as number) |
+      (bytes[byteOffset + 1] as number) |
+      (bytes[byteOffset + 2] as number) |
+      (bytes[byteOffset + 3] as number);
+    const secondQuadBits =
+      (bytes[byteOffset + 4] as number) |
+      (bytes[byteOffset + 5] as number) |
+      (bytes[byteOffset + 6] as number) |
+      (bytes[byteOffset + 7] as number);
+    if ((firstQuadBits | secondQuadBits) > 0x7f) return false;
   }
-  let rest = 0;
-  for (; at < end; at++) rest |= bytes[at] as number;
-  return rest < 0x80;
+  let tailBits = 0;
+  for (; byteOffset < end; byteOffset++) tailBits |= bytes[byteOffset] as number;
+  return tailBits < 0x80;
 }
 
 /**
@@ -175,13 +186,13 @@ function isAscii(bytes: Buffer, start: number, end: number): boolean {
 function writeAscii(writer: ByteWriter, value: string): boolean {
   const { buffer, position } = writer;
   const { length } = value;
-  let bits = 0;
+  let combinedBits = 0;
   for (let i = 0; i < length; i++) {
-    const code = value.charCodeAt(i);
-    bits |= code;
-    buffer[position + 1 + i] = code;
+    const codeUnit = value.charCodeAt(i);
+    combinedBits |= codeUnit;
+    buffer[position + 1 + i] = codeUnit;
   }
-  if (bits > 0x7f) return false;
+  if (combinedBits > 0x7f) return false;
   buffer[position] = length;
   writer.position = position + 1 + length;
   return true;
@@ -199,11 +210,11 @@ function writeUtf8(writer: ByteWriter, value: string): true {
   const byteLength = buffer.utf8Write(value, position + reservedBytes);
   // If there is one byte per character, the string is ASCII and cannot contain a lone surrogate.
   if (byteLength !== length && !value.isWellFormed()) patchLoneSurrogates(buffer, position + reservedBytes, value);
-  const needed = varintBytes(byteLength);
-  if (needed !== reservedBytes)
-    buffer.copyWithin(position + needed, position + reservedBytes, position + reservedBytes + byteLength);
+  const prefixBytes = varintBytes(byteLength);
+  if (prefixBytes !== reservedBytes)
+    buffer.copyWithin(position + prefixBytes, position + reservedBytes, position + reservedBytes + byteLength);
   writer.writeVarint(byteLength);
-  writer.position = position + needed + byteLength;
+  writer.position = position + prefixBytes + byteLength;
   return true;
 }
 
@@ -223,11 +234,11 @@ const MAX_SLICED_BYTES = 64;
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
 
-const STRICT = { fatal: true, ignoreBOM: true };
-const STRICT_UTF8 = new TextDecoder('utf-8', STRICT);
-const LONG_TEXT = 65_536;
-const NOT_UTF8 = 'a string is not UTF-8';
-const REPLACEMENT = '\ufffd';
+const STRICT_DECODER_OPTIONS = { fatal: true, ignoreBOM: true };
+const STRICT_UTF8_DECODER = new TextDecoder('utf-8', STRICT_DECODER_OPTIONS);
+const LONG_TEXT_BYTES = 65_536;
+const NOT_UTF8_MESSAGE = 'a string is not UTF-8';
+const REPLACEMENT_CHARACTER = '\ufffd';
 
 /**
  * The first byte of an encoded lone surrogate. Some ordinary characters begin with this byte too.
@@ -244,50 +255,61 @@ const SURROGATE_LEAD_BYTE = 0xed;
  */
 export function readShortAscii(bytes: Buffer, start: number, length: number): string | undefined {
   if (length === 0) return '';
-  let bits = 0;
-  const a = bytes[start] as number;
-  bits |= a;
-  if (length === 1) return bits > 0x7f ? undefined : text(a);
-  const b = bytes[start + 1] as number;
-  bits |= b;
-  if (length === 2) return bits > 0x7f ? undefined : text(a, b);
-  const c = bytes[start + 2] as number;
-  bits |= c;
-  if (length === 3) return bits > 0x7f ? undefined : text(a, b, c);
-  const d = bytes[start + 3] as number;
-  bits |= d;
-  if (length === 4) return bits > 0x7f ? undefined : text(a, b, c, d);
-  const e = bytes[start + 4] as number;
-  bits |= e;
-  if (length === 5) return bits > 0x7f ? undefined : text(a, b, c, d, e);
-  const f = bytes[start + 5] as number;
-  bits |= f;
-  if (length === 6) return bits > 0x7f ? undefined : text(a, b, c, d, e, f);
-  const g = bytes[start + 6] as number;
-  bits |= g;
-  if (length === 7) return bits > 0x7f ? undefined : text(a, b, c, d, e, f, g);
-  const h = bytes[start + 7] as number;
-  bits |= h;
-  if (length === 8) return bits > 0x7f ? undefined : text(a, b, c, d, e, f, g, h);
+  let combinedBits = 0;
+  const byte0 = bytes[start] as number;
+  combinedBits |= byte0;
+  if (length === 1) return combinedBits > 0x7f ? undefined : fromCharCode(byte0);
+  const byte1 = bytes[start + 1] as number;
+  combinedBits |= byte1;
+  if (length === 2) return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1);
+  const byte2 = bytes[start + 2] as number;
+  combinedBits |= byte2;
+  if (length === 3) return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2);
+  const byte3 = bytes[start + 3] as number;
+  combinedBits |= byte3;
+  if (length === 4) return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3);
+  const byte4 = bytes[start + 4] as number;
+  combinedBits |= byte4;
+  if (length === 5) return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4);
+  const byte5 = bytes[start + 5] as number;
+  combinedBits |= byte5;
+  if (length === 6) return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5);
+  const byte6 = bytes[start + 6] as number;
+  combinedBits |= byte6;
+  if (length === 7)
+    return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6);
+  const byte7 = bytes[start + 7] as number;
+  combinedBits |= byte7;
+  if (length === 8)
+    return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7);
   const i = bytes[start + 8] as number;
-  bits |= i;
-  if (length === 9) return bits > 0x7f ? undefined : text(a, b, c, d, e, f, g, h, i);
-  const j = bytes[start + 9] as number;
-  bits |= j;
-  if (length === 10) return bits > 0x7f ? undefined : text(a, b, c, d, e, f, g, h, i, j);
-  const k = bytes[start + 10] as number;
-  bits |= k;
-  if (length === 11) return bits > 0x7f ? undefined : text(a, b, c, d, e, f, g, h, i, j, k);
-  const l = bytes[start + 11] as number;
-  bits |= l;
-  return length > 12 || bits > 0x7f ? undefined : text(a, b, c, d, e, f, g, h, i, j, k, l);
+  combinedBits |= i;
+  if (length === 9)
+    return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i);
+  const byte9 = bytes[start + 9] as number;
+  combinedBits |= byte9;
+  if (length === 10)
+    return combinedBits > 0x7f
+      ? undefined
+      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9);
+  const byte10 = bytes[start + 10] as number;
+  combinedBits |= byte10;
+  if (length === 11)
+    return combinedBits > 0x7f
+      ? undefined
+      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9, byte10);
+  const byte11 = bytes[start + 11] as number;
+  combinedBits |= byte11;
+  return length > 12 || combinedBits > 0x7f
+    ? undefined
+    : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9, byte10, byte11);
 }
 
 /** The longest text that {@link readShortAscii} reads. */
 export const SHORT_ASCII = 12;
 
-const text = String.fromCharCode;
+const fromCharCode = String.fromCharCode;
 
 /** The bytes that each string, and each lone surrogate in it, are charged to the decode budget. */
-const TEXT_MEMORY = 24;
-const SURROGATE_MEMORY = 96;
+const TEXT_MEMORY_BYTES = 24;
+const SURROGATE_MEMORY_BYTES = 96;

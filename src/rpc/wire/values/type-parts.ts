@@ -6,10 +6,11 @@ import type { LayoutField, LayoutType } from '../type-layout/layout.ts';
  */
 export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = memoize(
   (fields) => {
-    const optional = fields.filter((field) => field.optional);
-    const words: LayoutField[][] = [];
-    for (let i = 0; i < optional.length; i += FIELDS_PER_WORD) words.push(optional.slice(i, i + FIELDS_PER_WORD));
-    return words;
+    const optionalFields = fields.filter((field) => field.optional);
+    const fieldsPerWord: LayoutField[][] = [];
+    for (let i = 0; i < optionalFields.length; i += FIELDS_PER_WORD)
+      fieldsPerWord.push(optionalFields.slice(i, i + FIELDS_PER_WORD));
+    return fieldsPerWord;
   },
 );
 
@@ -24,12 +25,12 @@ export interface TupleParts {
 }
 
 export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = memoize((parts) => {
-  const named = (name: string): LayoutType[] =>
+  const partsNamed = (name: string): LayoutType[] =>
     parts.flatMap((part) => (part.kind === 'composite' && part.name === name ? part.parts : []));
-  const required = parts.filter(
+  const requiredParts = parts.filter(
     (part) => part.kind !== 'composite' || (part.name !== 'optional' && part.name !== 'rest'),
   );
-  return { required, optional: named('optional'), rest: named('rest')[0] };
+  return { required: requiredParts, optional: partsNamed('optional'), rest: partsNamed('rest')[0] };
 });
 
 /**
@@ -37,8 +38,8 @@ export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = memoize(
  * once per value.
  */
 export function memoize<T extends object, R>(compute: (part: T) => R): (part: T) => R {
-  const known = new WeakMap<T, R>();
-  return (part) => known.get(part) ?? (known.set(part, compute(part)).get(part) as R);
+  const resultCache = new WeakMap<T, R>();
+  return (part) => resultCache.get(part) ?? (resultCache.set(part, compute(part)).get(part) as R);
 }
 
 /**

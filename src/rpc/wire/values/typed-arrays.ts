@@ -27,7 +27,7 @@ export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedA
   if (!isTypedArray(value, name)) return false;
   const { buffer, byteOffset, byteLength, BYTES_PER_ELEMENT } = value as Float32Array;
   const bytes = new Uint8Array(buffer, byteOffset, byteLength);
-  writer.writeBytes(IS_LITTLE_ENDIAN ? bytes : swapItems(bytes.slice(), BYTES_PER_ELEMENT));
+  writer.writeBytes(IS_LITTLE_ENDIAN ? bytes : swapByteOrder(bytes.slice(), BYTES_PER_ELEMENT));
   return true;
 }
 
@@ -36,17 +36,18 @@ export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedA
  * items must be aligned in memory, and the input may not be.
  */
 export function readTypedArray<TName extends TypedArrayName>(reader: ByteReader, name: TName): TypedArrayOf<TName> {
-  const Class = globalThis[name] as Float32ArrayConstructor;
-  const length = reader.readVarint();
-  const start = reader.skip(length);
-  if (length % Class.BYTES_PER_ELEMENT !== 0) throw new MalformedBytesError(`a ${name} cannot have ${length} bytes`);
-  reader.take(ARRAY_MEMORY);
-  const bytes = new Uint8Array(reader.bytes.subarray(start, start + length));
-  if (!IS_LITTLE_ENDIAN) swapItems(bytes, Class.BYTES_PER_ELEMENT);
-  return new Class(bytes.buffer) as TypedArrayOf<TName>;
+  const ArrayClass = globalThis[name] as Float32ArrayConstructor;
+  const byteLength = reader.readVarint();
+  const start = reader.skip(byteLength);
+  if (byteLength % ArrayClass.BYTES_PER_ELEMENT !== 0)
+    throw new MalformedBytesError(`a ${name} cannot have ${byteLength} bytes`);
+  reader.take(ARRAY_MEMORY_BYTES);
+  const bytes = new Uint8Array(reader.bytes.subarray(start, start + byteLength));
+  if (!IS_LITTLE_ENDIAN) swapByteOrder(bytes, ArrayClass.BYTES_PER_ELEMENT);
+  return new ArrayClass(bytes.buffer) as TypedArrayOf<TName>;
 }
 
-function swapItems(bytes: Uint8Array, itemBytes: number): Uint8Array {
+function swapByteOrder(bytes: Uint8Array, itemBytes: number): Uint8Array {
   for (let start = 0; start < bytes.length; start += itemBytes) bytes.subarray(start, start + itemBytes).reverse();
   return bytes;
 }
@@ -54,4 +55,4 @@ function swapItems(bytes: Uint8Array, itemBytes: number): Uint8Array {
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint16Array.of(1).buffer)[0] === 1;
 
 /** The bytes that a typed array is charged to the decode budget, in addition to its content. */
-const ARRAY_MEMORY = 200;
+const ARRAY_MEMORY_BYTES = 200;

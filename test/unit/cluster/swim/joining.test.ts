@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { SwimEffect } from '../../../../src/cluster/swim/effects.ts';
 import type { JoinReply, JoinRequest, MemberRecord } from '../../../../src/cluster/swim/exchange.ts';
-import { DIRECT_GREETINGS } from '../../../../src/cluster/swim/join.ts';
+import { MAX_DIRECT_GREETINGS } from '../../../../src/cluster/swim/join.ts';
 import type { NodeInfo } from '../../../../src/cluster/swim/node-info.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import {
@@ -283,7 +283,7 @@ describe('in a large cluster', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ members: crowd }));
     engine.pass(900, 'greeting');
-    assert.equal(sentIn(engine.effects).length, DIRECT_GREETINGS);
+    assert.equal(sentIn(engine.effects).length, MAX_DIRECT_GREETINGS);
   });
 
   test('a joining node learns the rest from one member, whichever seeds respond', () => {

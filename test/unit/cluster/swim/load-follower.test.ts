@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { MAX_FOLLOWED } from '../../../../src/cluster/swim/load-follower.ts';
+import { MAX_FOLLOWED_NODES } from '../../../../src/cluster/swim/load-follower.ts';
 import { EngineUnderTest, EPOCH, partsIn } from './engine-under-test.ts';
 
 /** Ids of that many nodes. */
@@ -50,7 +50,7 @@ describe('loads that are followed', () => {
     engine.pass(10_000, 'loads');
     assert.equal(engine.swim.stats().counters.loadPingsSent, 500);
     const asked = new Set(partsIn(engine.effects, 'ping').map(({ targetId }) => targetId));
-    assert.equal(asked.size, MAX_FOLLOWED);
+    assert.equal(asked.size, MAX_FOLLOWED_NODES);
   });
 
   it('are answered without being taken for unknown nodes, and are not asked of nodes that are gone', () => {

@@ -3,12 +3,12 @@ import { describe, it } from 'node:test';
 import { AffinityChoice } from '../../../../src/cluster/pool/routing/affinity.ts';
 import { readModelBody } from '../../../../src/gateways/models/dialects/model-body.ts';
 import { readPrompt } from '../../../../src/gateways/models/dialects/prompt.ts';
-import { ROUTES } from '../../../../src/gateways/models/dialects/routes.ts';
+import { INFERENCE_ROUTES } from '../../../../src/gateways/models/dialects/routes.ts';
 import type { AnyJson } from '../../../support/mock-model-server.ts';
 import { withLoads } from '../../cluster/pool/routing/candidates.ts';
 
 function promptOf(path: string, body: object, indent = 0) {
-  const format: AnyJson = ROUTES.get(path)?.dialect.prompt;
+  const format: AnyJson = INFERENCE_ROUTES.get(path)?.dialect.prompt;
   const { json } = readModelBody(Buffer.from(JSON.stringify(body, null, indent)), undefined, 1e9);
   return readPrompt(
     json as AnyJson,

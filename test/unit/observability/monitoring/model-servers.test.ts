@@ -9,7 +9,7 @@ import {
   type ServiceReport,
 } from '../../../../src/cluster/admin/admin-protocol.ts';
 import { labelOf, modelServerOf } from '../../../../src/cluster/admin/model-server-status.ts';
-import { MODEL_TAG, PATH_TAG } from '../../../../src/cluster/admin/model-tags.ts';
+import { MODEL_TAG_PREFIX, PATH_TAG_PREFIX } from '../../../../src/cluster/admin/model-tags.ts';
 import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
 import { poolFetch } from '../../../../src/gateways/models/gateway/pool-fetch.ts';
 import { relayMethod } from '../../../../src/gateways/models/relay/relay-method.ts';
@@ -20,7 +20,7 @@ import { encode } from '../../../support/codec-checks.ts';
 import { OutsideCluster } from '../../../support/outside-cluster.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
-const TAGS = { modelServer: 'gpu:8000', [`${MODEL_TAG}m`]: '' };
+const TAGS = { modelServer: 'gpu:8000', [`${MODEL_TAG_PREFIX}m`]: '' };
 
 describe('a sidecar', () => {
   for (const [nodeId, address, modelServer, label] of [
@@ -167,7 +167,7 @@ describe('the overview of model servers', () => {
   });
 
   it('gives a path the slots of its servers', () => {
-    const sidecar = node('a', { tags: { [`${PATH_TAG}/predict`]: '' } });
+    const sidecar = node('a', { tags: { [`${PATH_TAG_PREFIX}/predict`]: '' } });
     const { services } = overview(
       [sidecar],
       [report('a', { services: [service('ModelServer', { usedSlots: 1, capacity: 4 })] })],
