@@ -6,39 +6,38 @@ const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1]
 const group = (text, pages) => ({ text, items: pages.map((page) => ({ text: titleOf(page), link: `/${page}` })) });
 
 const guide = [
-  group('Start', ['README', 'docs/getting-started']),
+  group('Start', [
+    'README',
+    'docs/getting-started',
+    'docs/concepts',
+    'docs/tutorial',
+    'examples/README',
+    'docs/from-rust',
+  ]),
   group('Write a service', [
     'docs/streams',
     'docs/errors',
-    'docs/generator',
     'docs/types',
     'docs/without-generator',
     'docs/threads',
     'docs/interceptors',
     'docs/testing',
+    'docs/generator',
+    'docs/changing-a-service',
   ]),
-  group('Call it', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
-  group('Run a cluster', [
-    'docs/workers',
-    'docs/microservices',
-    'docs/state',
-    'docs/routing',
-    'docs/membership',
-    'docs/failures',
-  ]),
-  group('Serve HTTP', ['docs/http', 'docs/files', 'docs/models']),
+  group('Call a service', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
+  group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/state', 'docs/failures', 'docs/membership']),
+  group('Serve HTTP', ['docs/http', 'docs/models', 'docs/files', 'docs/python-workers', 'docs/bullmq']),
   group('Go to production', [
+    'docs/certificates',
     'docs/deployment',
     'docs/shutdown',
     'SECURITY',
     'docs/limits',
     'docs/transports',
-    'docs/performance',
-    'docs/compatibility',
-    'docs/upgrading',
   ]),
-  group('See what happens', ['docs/operating', 'docs/metrics', 'docs/troubleshooting']),
-  group('Learn by example', ['docs/tutorial', 'examples/README', 'docs/from-rust']),
+  group('Monitor and debug', ['docs/operating', 'docs/command-line', 'docs/troubleshooting']),
+  group('Reference', ['docs/metrics', 'docs/performance', 'docs/compatibility', 'docs/upgrading', 'CHANGELOG']),
 ];
 
 /** The pages in the tables of the index, in its order. */

@@ -49,13 +49,15 @@ describe('every document', () => {
     });
   }
 
-  test('is linked from the README, or from the index of the internals', () => {
+  test('is linked from the README, or from the index of the internals, unless it has moved', () => {
     const readme = readDocument('README.md');
     const index = readDocument('docs/internals/README.md');
     assert.deepEqual(
-      inDocs.filter((name) =>
-        isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
-      ),
+      inDocs
+        .filter((name) => !hasMoved(name))
+        .filter((name) =>
+          isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
+        ),
       [],
     );
   });
@@ -132,6 +134,11 @@ describe('the glossary', () => {
     );
   });
 });
+
+/** A page that has moved stays as a pointer, so that old links keep working. */
+function hasMoved(name: string): boolean {
+  return readDocument(`docs/${name}`).startsWith('# This page has moved\n');
+}
 
 function isInternal(name: string): boolean {
   return name.startsWith('internals/') && name !== 'internals/README.md';
