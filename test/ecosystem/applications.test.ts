@@ -190,7 +190,7 @@ async function writeProject(): Promise<void> {
   };
   for (const [path, code] of Object.entries(files))
     writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
-  const [certify, ...variables] = String(codeBlocks(section('Certificates from the environment'), 'sh')[0])
+  const [certify, ...variables] = String(codeBlocks(section('Certificates for development'), 'sh')[0])
     .trim()
     .split('\n');
   exportSecrets = variables.join(' && ');

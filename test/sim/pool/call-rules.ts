@@ -40,7 +40,7 @@ function checkRuns(history: History, call: Call): void {
   const places = call.runs.map(({ process }) => (call.kind === 'all' ? process : process.plan.tier));
   if (!call.idempotent && !call.resume && new Set(places).size < places.length)
     history.violate('atMostOnce', whereItRan(call), call);
-  // A planned failure is always at the same item, so no run gets further. retries.md: "A graceful restart counts for none of these."
+  // A planned failure is always at the same item, so no run gets further. retries.md: "graceful shutdowns do not count".
   const failures = call.runs.filter((run) => run.hasFailed && run.endedAt + 1_000 < run.process.closingAt).length;
   // A front makes its own attempts for each of the caller's.
   if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1))
@@ -108,7 +108,7 @@ export function secondWorkerDueAt(history: History, call: Call): number {
     return NEVER;
   // internals/routing.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
   if (call.nodeId !== undefined) return NEVER;
-  // retries.md: "A stream of responses is retried until its first item."
+  // retries.md: "An idempotent stream is retried only until its first item".
   if (call.firstItemAt < fault.at + 1_000) return NEVER;
   return Math.max(fault.at + 11_000, call.at);
 }

@@ -31,8 +31,8 @@ export function mayFail(history: History, call: Call, error: RpcError): boolean 
   const hasMailers = history.processes.some(({ plan }) => plan.tier === 'mailer');
   const isExcused = (cause: RpcError): boolean =>
     EXCUSES.some((excuse) => [...excuse({ call, error: cause, tried, faults, hasMailers })].includes(cause.code));
-  // errors.md: a handler that throws "the error of a call that it made" sends "`UNAVAILABLE` or `DEADLINE_EXCEEDED` if it was that, otherwise
-  // `INTERNAL`".
+  // errors.md: if a handler lets the error of its own call escape, "`UNAVAILABLE` and `DEADLINE_EXCEEDED` keep their code. Every other
+  // code, even `NOT_FOUND`, becomes `INTERNAL`."
   const passedOn = call.frontErrors.filter(
     ({ code }) => error.code === (code === 'UNAVAILABLE' || code === 'DEADLINE_EXCEEDED' ? code : 'INTERNAL'),
   );
@@ -51,12 +51,12 @@ const EXCUSES = [
 ];
 
 function* failsByItself({ call }: FailedCall): Codes {
-  // failures.md: "fails with that error".
+  // failures.md: "If a handler throws, the caller gets an error."
   if (call.handler === 'throws' && call.runs.length > 0) yield 'INTERNAL';
   if (call.handler === 'unavailable' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'UNAVAILABLE';
-  // failures.md: "a worker hangs | `DEADLINE_EXCEEDED`".
+  // failures.md: "handler never returns | `DEADLINE_EXCEEDED`".
   if (call.handler === 'hangs' && call.runs.some(({ hasFailed }) => hasFailed)) yield 'DEADLINE_EXCEEDED';
-  // retries.md: "anything else | it fails".
+  // retries.md: "Any other error fails the call".
   if (call.badItem === 'request') yield 'INVALID_ARGUMENT';
   if (call.badItem === 'response') yield 'INTERNAL';
   if (call.source !== undefined && (call.sourceFailsAfter ?? call.items) < call.items) yield 'CANCELLED';
@@ -72,7 +72,7 @@ function* ranOutOfTime(failed: FailedCall): Codes {
   const { call, error, faults } = failed;
   const leftMs = call.at + (timeoutOf(call) ?? NEVER) - call.endedAt;
   if (call.endedAt >= call.at + Math.min(call.cancelMs ?? NEVER, call.leaveMs ?? NEVER) - 1) yield 'CANCELLED';
-  // retries.md: "All attempts share the call's timeout."
+  // retries.md: "All attempts share the call's timeout".
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
   // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
   if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(failed)];
@@ -94,12 +94,12 @@ function* outlivedCaller({ call }: FailedCall): Codes {
 
 function* hadNoWorker(failed: FailedCall): Codes {
   const { call, faults } = failed;
-  // failures.md: "up to 10 s for a worker to appear". Gossip takes some of that time.
+  // failures.md: "Calls wait for `waitForWorkerMs` (10 s by default)". Gossip takes some of that time.
   // internals/routing.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
   if (call.withoutWorkerMs >= 8_000 && !hadOwner(call)) yield* noWorkerCodes(failed);
   // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
-  // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
+  // failures.md: if the caller "is paused or cut off for more than five seconds", "any of its calls can fail".
   const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
   if (
     faults.some(
@@ -155,9 +155,9 @@ function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   if (call.withoutWorkerMs === 0 && !hasAddress(call)) return;
   // workers.md: "attempts of one call". Only a sick worker was there for them.
   if (sickRuns >= MAX_ATTEMPTS) yield 'UNAVAILABLE';
-  // internals/routing.md: "a caller makes at most 100 in any 10 seconds".
+  // internals/routing.md: "In any 10 seconds, a caller makes at most 100 retries for each service".
   if (sickRuns > 0 && error.message.includes('too many calls are being retried')) yield 'UNAVAILABLE';
-  // retries.md: "The stream fails ... after five failures without progress".
+  // retries.md: "The stream fails five times without progress".
   if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck'))
     yield 'DEADLINE_EXCEEDED';
   // membership.md: a read-only node "refuses methods that are not marked `@safe`, with `UNAVAILABLE`".
@@ -177,15 +177,15 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
   );
   // A front reports the shutdown of its worker as an error of its own.
   const troubles = harmful.length + Number(hasHandlerFailed) + Number(wasCutShort && call.viaFront === true);
-  // retries.md: "two workers crashed with it | it fails".
-  // failures.md: "The table is about one fault at a time: a call that meets several can use up its attempts."
+  // retries.md: "If two workers crash while running the same call, it is not retried again".
+  // failures.md: "a call that meets several failures can use up its attempts and fail."
   if (troubles > 1) yield 'UNAVAILABLE';
   if (!canRepeat(call) && !error.notTaken && (troubles > 0 || wasCutShort)) yield 'UNAVAILABLE';
 }
 
 function canRepeat(call: Call): boolean {
-  // retries.md: "A call that is not idempotent never runs twice."
-  // retries.md: "A stream of responses is retried until its first item."
+  // retries.md: "A call that is not idempotent runs at most once." The manual exempts streams that resume.
+  // retries.md: "An idempotent stream is retried only until its first item".
   return call.idempotent === true && canResend(call) && (call.firstItemAt === NEVER || call.resume !== undefined);
 }
 

@@ -36,7 +36,7 @@ const GOSSIP_MS = 2_000;
 /** workers.md: "`maxAttempts` | 3 | attempts of one call". */
 export function checkAttempts(history: History, call: Call): void {
   if (call.resume) return;
-  // retries.md: "a graceful shutdown ended it | it goes to the next worker, and costs no attempt".
+  // retries.md: "If a graceful shutdown interrupts it, it is retried without using up an attempt."
   const isFree = (run: Run): boolean => run.endedAt + 1_000 >= run.process.closingAt;
   const failures = call.runs.filter((run) => (run.hasFailed || run.wasSick) && !isFree(run)).length;
   // A front makes its own attempts for each of the caller's, also for those that cost the caller none.
@@ -92,7 +92,7 @@ export function sharesWorkers(
   if (run === undefined || serviceOf(call) !== serviceOf(other)) return false;
   if (!call.broadcasts && !other.broadcasts && call.nodeId === other.nodeId && call.ownerOf === other.ownerOf)
     return true;
-  // internals/routing.md: "trusted before avoided ones". A call with an address has no other worker, so it also goes to an avoided one.
+  // internals/routing.md: "trusted workers go before ejected ones". A call with an address has no other worker, so it also goes to an avoided one.
   const mayBeAvoided =
     run.process.readOnlyUntil > 0 ||
     history.faults.some(({ process }) => process.name === run.process.name) ||
@@ -113,7 +113,7 @@ export function checkEjection(history: History): void {
 function checkEjectionAmong(history: History, calls: readonly Call[], [fault, another]: readonly Fault[]): void {
   // workers.md: "none while the others fail too".
   if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
-  // internals/routing.md: "An avoided worker gets calls when no other one matches."
+  // internals/routing.md: "An ejected worker gets calls when no other one matches."
   const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));
   // internals/routing.md: "A call with an address is retried only at its worker".
   const hasChoice = (call: Call): boolean =>
