@@ -37,28 +37,28 @@ export const BREAKING_CASES: readonly EvolutionCase[] = [
     oldToNew: /request\.p\.id is named key there/u,
     newToOld: /request\.p\.key is named id there/u,
   }),
-  breaking('other type', 'another type', {
+  breaking('different type', 'another type', {
     before: A('id: string; list: B[]', 'export interface B { x: number }'),
     after: A('id: string; list: B[]', 'export interface B { x: string }'),
     says: /B\.x changed from number to string/u,
     oldToNew: /request\.p\.list\[\]\.x is number here and string there/u,
     newToOld: /request\.p\.list\[\]\.x is string here and number there/u,
   }),
-  breaking('other type', 'a type that null was added to', {
+  breaking('different type', 'a type that null was added to', {
     before: A('id: string'),
     after: A('id: string | null'),
     says: /A\.id changed from string to nullable\(string\)/u,
     oldToNew: /request\.p\.id is string here and nullable\(string\) there/u,
     newToOld: /request\.p\.id is nullable\(string\) here and string there/u,
   }),
-  breaking('other type', 'a list that became a set', {
+  breaking('different type', 'a list that became a set', {
     before: A('ids: string[]'),
     after: A('ids: Set<string>'),
     says: /A\.ids changed from list\(string\) to set\(string\)/u,
     oldToNew: /request\.p\.ids is list\(string\) here and set\(string\) there/u,
     newToOld: /request\.p\.ids is set\(string\) here and list\(string\) there/u,
   }),
-  breaking('other type', 'an optional field of another type', {
+  breaking('different type', 'an optional field of another type', {
     before: A('id: string; note?: string'),
     after: A('id: string; note?: number'),
     says: /A\.note changed from string to number/u,
@@ -72,14 +72,14 @@ export const BREAKING_CASES: readonly EvolutionCase[] = [
     oldToNew: /request\.p\.level has "low" where it has "high" there/u,
     newToOld: /request\.p\.level has "high" where it has "low" there/u,
   }),
-  breaking('removed member of a union', 'a removed member before others', {
+  breaking('removed variant', 'a removed member before others', {
     before: A('event: E', "export type E = { kind: 'made'; id: string } | { kind: 'gone' } | { kind: 'new' };"),
     after: A('event: E', "export type E = { kind: 'gone' } | { kind: 'new' };"),
     says: /E has the member "gone" where "made" was/u,
     oldToNew: /request\.p\.event has "made" where it has "gone" there/u,
     newToOld: /request\.p\.event has "gone" where it has "made" there/u,
   }),
-  breaking('other discriminant', 'another field that tells the members apart', {
+  breaking('renamed discriminant', 'another field that tells the members apart', {
     before: A('event: E', "export type E = { kind: 'made' } | { kind: 'gone' };"),
     after: A('event: E', "export type E = { type: 'made' } | { type: 'gone' };"),
     says: /E changed its discriminant from kind to type/u,
@@ -101,7 +101,7 @@ export const BREAKING_CASES: readonly EvolutionCase[] = [
     newToOld: /error\.reason is number here and string there/u,
   }),
   {
-    row: 'other call kind',
+    row: 'added or removed `Stream`',
     what: 'another call kind',
     check: 'breaking',
     says: /^breaking: TestService\.m .*changed from unary to serverStreaming$/u,

@@ -112,7 +112,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ request: { p: { id: 'a' } }, answer: { id: 'b', gone: 'g' }, got: { id: 'b' } }],
   },
   {
-    row: 'moved field, parameter, literal or member',
+    row: 'reordered fields, parameters, literals or variants',
     what: 'fields that moved',
     check: 'none',
     before: A('id: string; count: number; one?: string; two?: boolean'),
@@ -214,7 +214,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ request: { p: { level: 'low' } }, answer: { level: 'low' } }],
   },
   {
-    row: 'new member of a union',
+    row: 'new variant',
     what: 'a new variant of a union',
     check: 'compatible',
     before: A('event: E', "export type E = { kind: 'made'; id: string } | { kind: 'gone' };"),
@@ -244,7 +244,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     ],
   },
   {
-    row: 'new member of a union',
+    row: 'new variant',
     what: 'a new member of a union of other types',
     check: 'compatible',
     before: A('value: string | number'),
@@ -317,7 +317,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ answer: 'x' }],
   },
   {
-    row: 'removed member of a union',
+    row: 'removed variant',
     what: 'a removed last member of a union',
     check: 'breaking',
     says: /^breaking: TestService\.m: E no longer has the member "gone"$/u,
@@ -402,7 +402,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ request: { p: { count: 7 } }, answer: { count: 255 } }],
   },
   {
-    row: 'new limit of a value',
+    row: 'new validation constraint',
     what: 'a new limit of a value',
     check: 'none',
     before: A('count: number'),
@@ -418,7 +418,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ request: { p: { count: 5 } }, answer: { count: 1 } }],
   },
   {
-    row: 'removed limit of a value',
+    row: 'removed validation constraint',
     what: 'a removed limit of a value',
     check: 'none',
     before: A('/** @max 5 */ count: number'),
@@ -434,7 +434,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     ],
   },
   {
-    row: 'new response',
+    row: '`void` to a result',
     what: 'an answer where there was none',
     check: 'breaking',
     says: /^breaking: TestService\.m: response changed from void to string$/u,
@@ -444,7 +444,7 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: refused(/TestService\.m .*response is string here and missing there/u),
   },
   {
-    row: 'removed response',
+    row: 'a result to `void`',
     what: 'removed response',
     check: 'breaking',
     says: /^breaking: TestService\.m: response changed from string to void$/u,

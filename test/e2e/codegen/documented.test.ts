@@ -78,7 +78,7 @@ test('an error prints what the documentation shows', async () => {
 });
 
 test('a warning prints what the documentation shows', async () => {
-  const { args, output } = shownCommand('Limits', types);
+  const { args, output } = shownCommand('Validation constraints', types);
   const task = 'export interface Task {\n  /** @maxLength 40 @pattern ^(\\w+\\s?)+$ */\n  title: string;\n}';
   const service = 'export interface TaskService extends Service { add(task: Task): Promise<void> }';
   const cwd = generatorProject({ 'compute.rpc.ts': `import type { Service } from 'rpcnet';\n\n${task}\n${service}\n` });

@@ -11,7 +11,7 @@ import { COMPATIBLE_CASES } from '../../support/compatible-cases.ts';
 import type { EvolutionCase, Talk } from '../../support/evolution-case.ts';
 import { startPair } from '../../support/test-pair.ts';
 import { type Version, versionsOf } from '../../support/two-versions.ts';
-import { readDocument, sectionOf } from '../../unit/docs/markdown.ts';
+import { readDocument, sectionOf, tableRows } from '../../unit/docs/markdown.ts';
 
 const CASES: readonly EvolutionCase[] = [...COMPATIBLE_CASES, ...BREAKING_CASES];
 
@@ -39,16 +39,17 @@ for (const change of CASES) {
   });
 }
 
-test('the lists of changes in docs/generator.md have exactly these changes and verdicts', () => {
+test('the table in docs/changing-a-service.md has exactly these changes and verdicts', () => {
   const verdicts = new Map<string, Set<string>>();
   for (const { row, check } of CASES)
     verdicts.set(row, (verdicts.get(row) ?? new Set()).add(check === 'none' ? 'no change' : check));
-  const lists = sectionOf(readDocument('docs/generator.md'), 'Which changes are compatible').matchAll(
-    /^- \*\*(.+):\*\* (.+)\.$/gmu,
-  );
+  const section = sectionOf(readDocument('docs/changing-a-service.md'), 'Which changes are compatible');
+  // A cell lists changes with semicolons between them, and may explain one in parentheses.
+  const changesIn = (cell: string): string[] => cell.replace(/ \(.*?\)/gu, '').split('; ');
   assert.deepEqual(
-    [...lists]
-      .flatMap(([, verdict = '', rows = '']) => rows.split('; ').map((row) => `${row}: ${verdict.toLowerCase()}`))
+    tableRows(section)
+      .slice(1)
+      .flatMap(([cell = '', verdict]) => changesIn(cell).map((row) => `${row}: ${verdict}`))
       .sort(),
     [...verdicts].map(([row, all]) => `${row}: ${[...all].sort().reverse().join(' or ')}`).sort(),
   );

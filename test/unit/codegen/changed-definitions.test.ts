@@ -1,4 +1,5 @@
-// The promise of docs/generator.md: if --check-breaking passes, a value arrives with its meaning or the call fails clearly.
+// The promise of docs/changing-a-service.md: if --check-breaking passes, old and new programs do not
+// silently misread each other's data.
 // More seeds: RPCNET_SIM_SEEDS=2000 npm run test:group -- unit changed-definitions. One seed: RPCNET_SIM_SEED=17.
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
