@@ -63,7 +63,7 @@ function* failsByItself({ call }: FailedCall): Codes {
 }
 
 function* wasShed({ call, error }: FailedCall): Codes {
-  // workers.md: "To shed load, set `maxWaitingCalls`: further calls fail with `RESOURCE_EXHAUSTED`".
+  // workers.md: above `maxWaitingCalls`, a call "fails at once with `RESOURCE_EXHAUSTED`".
   if (error.message.includes('maxWaitingCalls') && (call.firstItemAt === NEVER || call.frontErrors.includes(error)))
     yield 'RESOURCE_EXHAUSTED';
 }
@@ -74,7 +74,7 @@ function* ranOutOfTime(failed: FailedCall): Codes {
   if (call.endedAt >= call.at + Math.min(call.cancelMs ?? NEVER, call.leaveMs ?? NEVER) - 1) yield 'CANCELLED';
   // retries.md: "All attempts share the call's timeout".
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
-  // workers.md: "further calls wait at their caller until their timeout". The error then says whether workers were full or missing.
+  // workers.md: "further calls wait at their caller until a worker is free or they time out". The error then says whether workers were full or missing.
   if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(failed)];
   // internals/routing.md: "A call fails at once if its backoff would end after its deadline."
   const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
@@ -110,7 +110,7 @@ function* hadNoWorker(failed: FailedCall): Codes {
     yield 'UNAVAILABLE';
 }
 
-/** microservices.md: "Calls wait for an owner that is full, suspect or unreachable, until it is declared failed or their deadline passes." */
+/** state.md: "If the owner is full or unreachable, a call waits until the owner can accept it or is declared failed". */
 function hadOwner(call: Call): boolean {
   if (call.ownerOf === undefined) return false;
   return viewsBetween(call.process, call.endedAt, call.endedAt).every(
@@ -125,7 +125,7 @@ function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {
   if (call.hasNoFilter || call.toMailer || hasMailers) yield 'UNIMPLEMENTED';
 }
 
-/** microservices.md: "A broadcast waits for a slot at each worker, but not for a worker that is unreachable or not ready." */
+/** microservices.md: "A broadcast waits for a slot at a busy worker. For a worker that is unreachable or not ready, the outcome is an error." */
 function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
   const { nodeId, process, at, endedAt } = call;
   if (!call.broadcasts || nodeId === undefined) return;
@@ -160,7 +160,7 @@ function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   // retries.md: "The stream fails five times without progress".
   if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck'))
     yield 'DEADLINE_EXCEEDED';
-  // membership.md: a read-only node "refuses methods that are not marked `@safe`, with `UNAVAILABLE`".
+  // membership.md: a read-only node runs only `@safe` methods, and "refuses other calls with `UNAVAILABLE`".
   if (error.message.includes('read-only') && tried.some(({ readOnlyUntil }) => readOnlyUntil > call.at))
     yield 'UNAVAILABLE';
 }

@@ -4,7 +4,7 @@ import { isCandidate, mayGoTo } from './address-rules.ts';
 import { type Call, type Fault, type History, isSilent, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
 import { canFailAtWorker, hasAddress, MAX_ATTEMPTS, serviceOf } from './plan.ts';
 
-/** Called when a handler begins. workers.md: "It gets no new calls while the health of its server or service is `NOT_SERVING`". */
+/** Called when a handler begins. workers.md: "a worker gets no new calls while its health is `NOT_SERVING`". */
 export function checkReadiness(history: History, { process, call }: Run): void {
   if (call.kind !== 'all' && isKnownUnready(history, process, history.now))
     history.violate('notServing', `began at ${process.name}, which has been NOT_SERVING for seconds`, call);
@@ -101,7 +101,7 @@ export function sharesWorkers(
   return call.broadcasts ? run.process === call.runs[0]?.process : mayGoTo(call, run.process, wait);
 }
 
-/** workers.md: "It avoids a worker at which most calls of a method fail". Judges only a sick worker that is the only trouble of its service. */
+/** workers.md: a worker is ejected "if most calls of a method fail there". Judges only a sick worker that is the only trouble of its service. */
 export function checkEjection(history: History): void {
   for (const ofMailers of [false, true]) {
     const calls = [...history.calls.values()].filter(({ toMailer = false }) => toMailer === ofMailers);
@@ -111,7 +111,7 @@ export function checkEjection(history: History): void {
 }
 
 function checkEjectionAmong(history: History, calls: readonly Call[], [fault, another]: readonly Fault[]): void {
-  // workers.md: "none while the others fail too".
+  // workers.md: "it ejects none if all of them are failing".
   if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
   // internals/routing.md: "An ejected worker gets calls when no other one matches."
   const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));

@@ -59,7 +59,7 @@ function isPaused({ now }: History, { readOnlyUntil }: Process): boolean {
   return readOnlyUntil > 0 && now < readOnlyUntil + 10_000;
 }
 
-/** microservices.md: "A broadcast waits for a slot at each worker". Its outcomes may come last, so this judges only parts that cannot have failed. */
+/** microservices.md: "A broadcast waits for a slot at a busy worker". Its outcomes may come last, so this judges only parts that cannot have failed. */
 function checkBroadcastWaits(history: History, call: Call, workers: readonly Process[]): void {
   if (call.process.plan.maxWaitingCalls !== undefined || call.badItem || call.sourceFailsAfter !== undefined) return;
   if (dueAt(call) <= history.now) return;
@@ -77,11 +77,11 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
-    // workers.md: "It avoids a worker at which most calls of a method" fail.
+    // workers.md: a worker is ejected "if most calls of a method fail there".
     if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker))
       worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
-    // microservices.md: "Calls wait for an owner that is full, suspect or unreachable", whichever other worker is free.
+    // state.md: "If the owner is full or unreachable, a call waits", whichever other worker is free.
     if (!mayGoTo(call, worker, [now - limitMs, now])) continue;
     const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
     history.violate(isQueued ? 'idleSlot' : 'secondWorker', text, call);
