@@ -9,7 +9,7 @@ import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { generate } from 'rpcnet/codegen';
 import { generatorProject } from '../support/generator-project.ts';
-import { printedFiles, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { printedFiles, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { loadTool, needs, shell, TOOLS } from './shell.ts';
 
 interface Queue {
@@ -18,7 +18,7 @@ interface Queue {
 }
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const RECIPE = printedFiles(sectionOf(readDocument('docs/files.md'), 'A durable queue in front'));
+const RECIPE = printedFiles(readDocument('docs/bullmq.md'));
 
 /** Prints its address and then each key that it starts. Its calls end once it has read a line. */
 const WORKER = `import { once } from 'node:events';

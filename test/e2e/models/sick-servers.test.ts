@@ -33,7 +33,7 @@ const FORMS: Record<
   'breaks the connection': { inStream: (response) => response.destroy(), instead: (response) => response.destroy() },
   'responds with 500 or more': { instead: status(500) },
   'responds with 429': { instead: status(429) },
-  'sends an error event with such a code': {
+  'sends a 429 or 5xx as an error event': {
     inStream: (response) => response.end(`${data(ownError(503))}data: [DONE]\n\n`),
   },
   'ends with `finish_reason: "abort"`': {
