@@ -190,9 +190,8 @@ async function writeProject(): Promise<void> {
   };
   for (const [path, code] of Object.entries(files))
     writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
-  const [certify, ...variables] = String(codeBlocks(section('Certificates for development'), 'sh')[0])
-    .trim()
-    .split('\n');
+  const secrets = sectionOf(readDocument('docs/certificates.md'), 'Certificates from the environment');
+  const [certify, ...variables] = String(codeBlocks(secrets, 'sh')[0]).trim().split('\n');
   exportSecrets = variables.join(' && ');
   await project.run(`ln -s ${TOOLS}/express ${TOOLS}/@nestjs ${TOOLS}/p-map node_modules`);
   await project.run(`npx rpcnet certs && ${certify} && npx rpcnet-gen --input . --output generated`);

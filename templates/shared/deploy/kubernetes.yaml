@@ -85,7 +85,7 @@ spec:
           readinessProbe: { httpGet: { path: /readyz, port: 9700 }, periodSeconds: 2 }
           # Restarts a worker that is blocked for a minute.
           livenessProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
-          resources: { requests: { cpu: 500m, memory: 256Mi } }
+          resources: { requests: { cpu: 100m, memory: 256Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
       volumes: [{ name: certs, secret: { secretName: worker-certs } }]
@@ -111,7 +111,7 @@ spec:
           livenessProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
           # Requests still arrive until all machines know that this pod is going.
           lifecycle: { preStop: { sleep: { seconds: 5 } } }
-          resources: { requests: { cpu: 500m, memory: 256Mi } }
+          resources: { requests: { cpu: 100m, memory: 256Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
       volumes: [{ name: certs, secret: { secretName: gateway-certs } }]
