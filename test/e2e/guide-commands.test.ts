@@ -7,7 +7,8 @@ import { GreetingClient, greetingService } from '../../examples/greeting/generat
 import { printedCommands, readDocument, sectionOf, tableRows } from '../unit/docs/markdown.ts';
 import { ReadmeProject, type RunningProgram } from './readme-project.ts';
 
-const operating = readDocument('docs/operating.md');
+const commandLine = readDocument('docs/command-line.md');
+const pages = readDocument('docs/operating.md') + commandLine + readDocument('docs/troubleshooting.md');
 
 describe('the commands of the guide for operators, beside a cluster under load', () => {
   let project: ReadmeProject;
@@ -49,9 +50,7 @@ describe('the commands of the guide for operators, beside a cluster under load',
         .replace(/(--rate \d+)|--seconds 10/, '$1 --seconds 1'),
     );
 
-  const shown = printedCommands(operating + readDocument('docs/troubleshooting.md')).filter(({ command }) =>
-    command.includes('rpcnet '),
-  );
+  const shown = printedCommands(pages).filter(({ command }) => command.includes('rpcnet '));
   for (const { command, output } of shown) {
     it(`${command} begins as shown`, async () => {
       const program = start(command);
@@ -70,7 +69,7 @@ describe('the commands of the guide for operators, beside a cluster under load',
 
   it('change the cluster', async () => {
     clearInterval(load);
-    for (const [cell = ''] of tableRows(sectionOf(operating, 'Changing a cluster')).slice(1)) {
+    for (const [cell = ''] of tableRows(sectionOf(commandLine, 'Changing a cluster')).slice(1)) {
       const program = start(cell.replaceAll('`', ''));
       assert.equal(await program.ended, 0, program.printed);
     }
