@@ -28,7 +28,10 @@ groups:
         expr: min_over_time(rpcnet_service_waiting_calls{rpc_service!~"model:.*"}[1m]) > 0
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "Calls of {{ $labels.node }} wait for {{ $labels.rpc_service }} all the time: add workers if all slots are in use; with @ownerOf, also look for a slow handoff or an unresponsive owner" }
+        annotations:
+          {
+            summary: "Calls of {{ $labels.node }} wait for {{ $labels.rpc_service }} all the time: add workers if all slots are in use; with @ownerOf, also look for a slow handoff or an unresponsive owner",
+          }
       - alert: RpcNetNodesFailed
         expr: max(delta(rpcnet_cluster_nodes{state="failed"}[1h])) > 0
         for: 5m
