@@ -65,9 +65,11 @@ function readEnvEntries(variable: string): string[] {
 }
 
 /**
- * Whether the commas of a line clearly separate keys. That is so if no entry follows the first `#`
- * comment, or if all entries from there on have the form `KEY # name` with the same spacing after
- * the `#`.
+ * Whether the commas of a line clearly separate keys. A comma after a `#` could also be part of the
+ * comment, as in `key1 # Smith, John`. A line is unambiguous in two cases:
+ * - No entry follows the first comment, as in `key1, key2 # bob`.
+ * - Every entry from the first comment on has the form `KEY # name`, with the same spacing after
+ *   the `#`, as in `key1 # ada, key2 # bob`.
  */
 function isUnambiguous(entries: readonly string[]): boolean {
   const firstCommentIndex = entries.findIndex((entry) => /(?:^|\s)#/u.test(entry));

@@ -64,9 +64,12 @@ export function connectAsOperator(
 }
 
 /**
- * Returns a check that the server at a node's address really is that node. The address comes from
- * another node, which could lie in order to receive the request itself. The server's certificate
- * must therefore name the node, unless neither that certificate nor the caller's names any node.
+ * Returns a function that checks that the server at a node's address really is that node. The
+ * address comes from another node, which could lie in order to receive the request itself. The
+ * server's certificate must therefore be valid for the expected node.
+ *
+ * Some clusters have no node ids in their certificates. So the check also passes if the server's
+ * certificate and the caller's certificate both lack a node id.
  * @throws RpcError `UNAUTHENTICATED`
  */
 export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOptions): (peer: Peer) => void {

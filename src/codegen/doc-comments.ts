@@ -32,9 +32,9 @@ export function docCommentBefore(file: DefinitionFile, offset: number): DocComme
 }
 
 /**
- * Returns the tags inside and before a declaration that are not attached to the declaration, a
- * property or a method. Examples are a tag on a parameter, and a tag in a doc comment that another
- * doc comment follows.
+ * Returns the misplaced tags inside and before a declaration. A tag is in place if it is attached
+ * to the declaration, a property or a method. Examples of misplaced tags are a tag on a parameter,
+ * and a tag in the first of two consecutive doc comments.
  */
 export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
   const usedTagOffsets = new Set(

@@ -141,8 +141,8 @@ class Automaton {
   degree(): number {
     const loopStates = this.#buildAutomaton();
     if (this.#isExponential(loopStates)) return 1;
-    // The degree of a loop depends on those of the loops after it. Later loops reach fewer states,
-    // so sorting by that number handles them first.
+    // The degree of a loop depends on the degrees of the loops after it, so those must be computed
+    // first. Later loops reach fewer states, so the loops are sorted by how many states they reach.
     const orderedLoops = loopStates.toReversed().map((from) => ({ from, reached: this.#reachableStates(from) }));
     orderedLoops.sort((a, b) => a.reached.size - b.reached.size);
     const degreesByLoop = new Map<number, number>();
@@ -234,10 +234,10 @@ class Automaton {
   }
 
   /**
-   * Applies the quantifier after a part, if there is one. `from` is the index of the part's first
-   * state.
+   * Applies the quantifier that follows a piece of the pattern, such as `+` or `{2,9}`, if there is
+   * one. `firstState` is the index of the first state that belongs to that piece.
    */
-  #parseQuantifier(part: Part, from: number): Part {
+  #parseQuantifier(part: Part, firstState: number): Part {
     const [, quantifierSign, least = '', comma, most = ''] =
       /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#tokenIndex] ?? '') ?? [];
     if (quantifierSign === undefined && least === '') return part;
@@ -255,7 +255,7 @@ class Automaton {
           : Number(comma === '' ? least : most);
     if (maxRepeats === 0) return EMPTY_FRAGMENT;
     if (maxRepeats === 1) return { ...part, isNullable: isOptional };
-    const isSingleState = this.#edges.length === from + 1 && !part.isNullable;
+    const isSingleState = this.#edges.length === firstState + 1 && !part.isNullable;
     this.#hasRepeat = true;
     const isGroup = this.#tokens[this.#tokenIndex - 2] === ')';
     const isGroupLoop = this.#repeatMode === 'groupLoops' && maxRepeats > 2 && isGroup;
@@ -264,7 +264,7 @@ class Automaton {
       this.#addEdges(part, part);
       return { ...part, isNullable: isOptional };
     }
-    const copiedFragment = this.#copyFragment(part, from);
+    const copiedFragment = this.#copyFragment(part, firstState);
     const secondRepeat = { ...copiedFragment, isNullable: copiedFragment.isNullable || comma !== '' };
     return { ...this.#concatenate(part, secondRepeat), isNullable: isOptional };
   }
@@ -294,11 +294,15 @@ class Automaton {
     return this.#edges.push(new Set()) - 1;
   }
 
-  /** Duplicates a part, which consists of all states from index `from` on, and returns the copy. */
-  #copyFragment({ first, last, isNullable }: Part, from: number): Part {
-    const stateOffset = this.#edges.length - from;
-    for (let state = from; state < from + stateOffset; state++) this.#addState(this.#characterMasks[state] as bigint);
-    for (let state = from; state < from + stateOffset; state++)
+  /**
+   * Duplicates a piece of the pattern, and returns the copy. The piece consists of all states from
+   * index `firstState` on.
+   */
+  #copyFragment({ first, last, isNullable }: Part, firstState: number): Part {
+    const stateOffset = this.#edges.length - firstState;
+    for (let state = firstState; state < firstState + stateOffset; state++)
+      this.#addState(this.#characterMasks[state] as bigint);
+    for (let state = firstState; state < firstState + stateOffset; state++)
       for (const toState of this.#edges[state] ?? []) this.#edges[state + stateOffset]?.add(toState + stateOffset);
     const shiftStates = (states: readonly number[]): number[] => states.map((state) => state + stateOffset);
     return { first: shiftStates(first), last: shiftStates(last), isNullable };

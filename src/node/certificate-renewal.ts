@@ -53,8 +53,10 @@ export function isSameIdentity(a: Partial<ListenerIdentity>, b: Partial<Listener
 }
 
 /**
- * @throws RpcError `FAILED_PRECONDITION` if the former certificate was issued by its `ca`, and the
- * renewed one is not.
+ * Checks that other nodes will still trust a renewed certificate. If the former certificate was
+ * issued by an authority in `former.ca`, the renewed one must be issued by an authority in
+ * `renewed.ca`.
+ * @throws RpcError `FAILED_PRECONDITION` if it is not.
  */
 export function expectSameTrust(former: Partial<ListenerIdentity>, renewed: Partial<ListenerIdentity>): void {
   if (!isIssuedByCa(former) || isIssuedByCa(renewed)) return;

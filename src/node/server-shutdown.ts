@@ -54,8 +54,8 @@ export class ServerShutdown {
   readonly #shutdownTasks: { readonly name: string; readonly run: () => unknown }[] = [];
   #programTaskCount = 0;
   /**
-   * Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs`
-   * is over.
+   * Resolved to stop waiting for the program's own signal handler. That happens when the program
+   * calls `close()` itself, or when `graceMs` has passed.
    */
   readonly #stopWaitingForProgram = new Deferred<void>();
   readonly #windingDown = new AbortController();
@@ -91,9 +91,10 @@ export class ServerShutdown {
   async run(parts: StoppedParts, graceMs: number, { programDone, afterCalls }: CloseSteps): Promise<void> {
     const { clock } = this.#runtime;
     const endsAt = clock.now() + graceMs;
-    // The `@ownerOf` keys are released first. Their listeners may need resources that the close
-    // tasks shut down, and the leave message would pass the keys to other workers before their
-    // state is saved.
+    // The node first releases the keys that it owns for `@ownerOf` methods, so that the program's
+    // listeners can save the state of those keys. This must precede the close tasks, which may shut
+    // down resources that the listeners need. It must also precede leaving the cluster, which
+    // passes the keys to other workers.
     const keysReleased = parts.cluster?.keys.release(graceMs);
     if (keysReleased !== undefined) await keysReleased;
     const remainingMs =
@@ -149,8 +150,9 @@ export class ServerShutdown {
 export const DEFAULT_GRACE_MS = 10_000;
 
 /**
- * The warning for a close task that timed out. It recommends a shorter grace period for a gateway,
- * because an event stream never ends by itself, so a longer one would only prolong the shutdown.
+ * The warning for an `onClose` task that timed out. If the task closes an HTTP gateway, the warning
+ * recommends a shorter grace period for that gateway. Event streams never end by themselves, so
+ * waiting longer for them would only prolong the shutdown.
  */
 const TASK_DID_NOT_END =
   'an onClose task did not end within graceMs, and has delayed the close. If the task closes an HttpGateway, open event streams keep it waiting: pass a shorter graceMs to gateway.close(). Otherwise make the task end sooner, or give the server more time';

@@ -8,8 +8,9 @@ import type { CallOptions } from './channel.ts';
 import type { AnyMethod } from './wire/method.ts';
 
 /**
- * A logger for warnings. Each client and server wraps the program's logger, and `wrapped` is that
- * original logger, by which repeated warnings are recognized.
+ * A logger for warnings. Each client and server has its own wrapper around the program's logger,
+ * and `wrapped` is the program's logger itself. Warnings are remembered for that logger, so several
+ * clients that share it log each warning only once.
  */
 type WarningLogger = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
 

@@ -85,7 +85,10 @@ class ForwardedCalls {
   /** The invocations that have not been refused so far, and so may have reached a handler. */
   #unrefusedCalls: { readonly number: number; readonly isSameMethod: boolean }[] = [];
   #invocationCount = 0;
-  /** The most recent refusal of an invocation that called the original call's method. */
+  /**
+   * The most recent invocation of `next` that was refused, with its error. Invocations for a
+   * different method than the original call's are not recorded here.
+   */
   #refusal: { readonly number: number; readonly error: RpcError } | undefined;
 
   constructor({ name }: AnyMethod) {
@@ -108,8 +111,10 @@ class ForwardedCalls {
   }
 
   /**
-   * Clears `notTaken` from the interceptor's error if a forwarded call may have run. Calls of other
-   * methods that were made before the refused call, such as a login, do not count.
+   * Clears the flag `notTaken` from the interceptor's error if a call that the interceptor
+   * forwarded may have run. There is one exception. Suppose that the interceptor first calls
+   * another method, such as a login, and then rethrows the refusal of the original call. That error
+   * keeps its flag.
    */
   readonly correctNotTaken: MapError = (error) => {
     if (!isRefusal(error)) return error;

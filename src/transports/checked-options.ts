@@ -17,8 +17,10 @@ export interface CheckedListenOptions {
   readonly key: Buffer;
   readonly ca?: Buffer;
   /**
-   * `recognize` is the mode that `request` becomes on a server with a self-signed certificate and
-   * no `ca`. Any client certificate other than the server's own is then ignored.
+   * Whether the server asks clients for a certificate. `recognize` is an internal mode. It replaces
+   * `request` when the server has a self-signed certificate and no `ca`. A client is then
+   * identified only if it presents the server's own certificate, and any other client certificate
+   * is ignored.
    */
   readonly clientAuth: 'none' | 'recognize' | 'request' | 'require';
   readonly maxConnections: number;

@@ -173,8 +173,9 @@ class Race<T> {
     }
     const abortController = new AbortController();
     this.#runningAttempts.add(abortController);
-    // If the race was aborted before it began, the first attempt still starts, with an aborted
-    // signal, so that the race fails with that attempt's own error for an abort.
+    // The race may have been aborted before it began. The first attempt is still started, with an
+    // aborted signal. It then fails with its own error for an abort, which becomes the race's
+    // error.
     if (this.#options.signal?.aborted) abortController.abort(this.#options.signal.reason);
     attempt(abortController.signal).then(
       (value) => this.#onSuccess(value, abortController),

@@ -42,9 +42,12 @@ export function propagatedError(thrown: unknown, method: string): RpcError {
 }
 
 /**
- * Returns a copy of an error, without a stack trace and marked as the outcome of a call. An
- * instance of an application's subclass may have private fields that a copy would lose, so it is
- * marked and returned itself, unless it is frozen.
+ * Returns a copy of an error. The copy has no stack trace, and is marked as coming from an outgoing
+ * call (see `callOutcome`).
+ *
+ * An instance of an application's subclass is not copied, because a copy would lose its private
+ * fields. The original is marked and returned instead. A frozen instance cannot be marked, so it is
+ * still copied.
  */
 export function unsharedError(error: RpcError): RpcError {
   if (error.constructor !== RpcError && Object.isExtensible(error)) return callOutcome(error);

@@ -124,18 +124,20 @@ export function changedError(error: RpcError, changes: RpcErrorOptions & { reado
 }
 
 /**
- * Whether the attempt that caused this error was refused before it reached a handler. Unlike
- * `notTaken`, this stays true when `notTaken` was cleared because an earlier attempt of the same
- * call did reach a handler.
+ * Whether the attempt that caused this error was refused before it reached a handler. `notTaken`
+ * describes the whole call, while this function describes only that attempt. For example, if the
+ * first attempt reached a handler and the second was refused, `notTaken` is false but this function
+ * returns true.
  */
 export function isFromNoHandler(error: RpcError): boolean {
   return error.notTaken || FORMER_REFUSALS.has(error);
 }
 
 /**
- * Creates the error for a handler that only forwards its call, when the destination has not
- * accepted the call. The client receives the error with `notTaken` set, so it can send the call to
- * another server even if the method is not idempotent.
+ * Creates an `UNAVAILABLE` error for a handler that acts as a proxy. Use it when the handler tried
+ * to forward its call, and the destination did not accept the call. The client receives the error
+ * with `notTaken` set, so it can send the call to another server even if the method is not
+ * idempotent.
  */
 export function createRelayRefusal(
   message: string,

@@ -191,9 +191,10 @@ interface Shutdown {
   readonly isInterrupted: () => boolean;
   readonly closed: Promise<unknown>;
   /**
-   * Whether a duplicate of the signal is expected from npm, which repeats a signal to its process
-   * group. If the application listened with `once`, its listener is gone by then, and the duplicate
-   * would be mistaken for the application sending the signal again.
+   * Whether the same signal is expected to arrive a second time, because npm repeats signals to its
+   * process group. This matters if the application listened with `once`. Its listener is gone after
+   * the first signal, so the duplicate would look as if the application had finished its own
+   * shutdown and sent the signal again.
    */
   expectsEcho: boolean;
   state: 'waiting' | 'ending';

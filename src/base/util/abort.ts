@@ -77,9 +77,9 @@ export class LazySignal {
     const taskWrapper = (): void => task();
     this.#abortTasks ??= new Set();
     this.#abortTasks.add(taskWrapper);
-    // The parent may have aborted while this signal was not listening to it. The caller may then
-    // have checked the real `AbortSignal` and found it not aborted, so deliver the abort in a
-    // microtask.
+    // If the parent aborted while this signal was not listening, the real `AbortSignal` does not
+    // show the abort yet. The caller may just have checked it, and now relies on `task` being
+    // called. So abort this signal in a microtask, after `add` has returned.
     if (this.#parentSignal?.aborted) void Promise.resolve().then(() => this.abort());
     else this.#followParent();
     return () => {

@@ -44,8 +44,10 @@ export class ByteReader {
    */
   wideTextBytes = 0;
   /**
-   * The combinations of present optional fields that have been seen in a large message, each with
-   * an id. @internal
+   * Maps each combination of optional fields that was seen in a large message to an id. For
+   * example, `{ a }` and `{ a, b }` are two combinations. The map ensures that each combination is
+   * charged to the decode budget at most once.
+   * @internal
    */
   combinations: Map<string, number> | undefined = undefined;
   /** The id in `combinations` of the presence bits that were read last. @internal */

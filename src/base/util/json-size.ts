@@ -16,8 +16,8 @@ export interface JsonSize {
 
 /**
  * Measures JSON text without parsing or validating it. Like a parser, it stops at the end of the
- * outermost value, or when there are more strings than the commas, colons and brackets so far
- * allow.
+ * outermost value. It also stops if it has seen too many strings for the commas, colons and
+ * brackets so far, as in `["a" "b" "c"]`, because such text cannot be valid JSON.
  */
 export function measureJson(bytes: Uint8Array): JsonSize {
   const jsonSize = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };

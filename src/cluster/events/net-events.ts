@@ -53,8 +53,10 @@ function addNodeEvent(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void 
 }
 
 /**
- * Coalesces the events of one node, which may have left and joined several times. Keeps the end of
- * the membership that the subscriber knew and the latest membership, and drops those in between.
+ * Coalesces the events of one node. The node may have left and rejoined several times, so its
+ * events are split into periods of membership. The last period is always kept. The first period is
+ * kept too if the subscriber already knew the node, so that the subscriber sees that period end.
+ * All other periods are dropped.
  */
 function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const memberships = splitIntoMemberships(events);
@@ -104,10 +106,12 @@ function netOfMembership(events: readonly NodeEvent[]): readonly NodeEvent[] {
 }
 
 /**
- * Coalesces the events of a node that is finally removed from the member list. The event that says
- * how the node went is kept only if the subscriber did not already know it as gone. A join is kept
- * with its removal, because the subscriber may still list an earlier process of that node as
- * departed, and must remove that entry too.
+ * Coalesces a node's events when the last of them removes the node from the member list. If the
+ * subscriber already knew that the node had failed or left, only the removal is kept. Otherwise the
+ * `nodeFailed` or `nodeLeft` event is kept too, and so is any `nodeJoined`.
+ *
+ * A join and a removal do not cancel each other out. The subscriber may still list an earlier
+ * process of the same node as departed, and must remove that entry too.
  */
 function netOfEnd(events: readonly NodeEvent[], initialState: ListedState): readonly NodeEvent[] {
   const endEvents = events.slice(-1);
@@ -160,7 +164,8 @@ function netTagsEvent(events: readonly NodeEvent[], finalState: ListedState): No
   const lastTagsEvent = lastEventOfKind(events, 'nodeTagsUpdated');
   if (lastTagsEvent === undefined || finalState === 'absent' || !isActive(finalState)) return undefined;
   const previousTags = firstEventOfKind(events, 'nodeTagsUpdated')?.previousTags ?? lastTagsEvent.previousTags;
-  // An update whose tags are unchanged means that the node has added a service.
+  // Adding a service also causes a `nodeTagsUpdated` event, in which the old and new tags are
+  // equal. Such an event must not be dropped as a change without effect.
   const hasNewService = events.some(
     (event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags),
   );

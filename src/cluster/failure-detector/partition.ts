@@ -264,8 +264,9 @@ class ExpectedNodes {
   }
 
   /**
-   * The number of missed nodes that failed in a burst, that is, together with many others. It is 0
-   * if so many of them have come back or were replaced that the rest is too small for a burst.
+   * How many nodes failed in a burst (many at about the same time) and are still expected to come
+   * back. The number shrinks as nodes return or are replaced. It becomes 0 once too few remain to
+   * count as a burst.
    */
   get lostTogether(): number {
     const { reachable, expected } = this;
@@ -339,8 +340,9 @@ class ExpectedNodes {
   }
 
   /**
-   * Marks the newly lost node and an earlier lost node both as missed, if they were members at the
-   * same time and failed within one grace time of each other.
+   * Looks for earlier failures that are related to the failure of `lost`. Two failures are related
+   * if both nodes were members at the same time, and they failed within `graceMs` of each other.
+   * Both nodes are then marked as missed, which means that they are expected to come back.
    */
   #markMissedTogether(lost: LostNode): void {
     for (const otherLoss of this.#lostNodes.values()) {
@@ -399,8 +401,9 @@ class ExpectedNodes {
   }
 
   /**
-   * Marks the missed nodes that fell silent within `windowMs` before `silentSinceMs` as a burst, if
-   * there are enough of them. The same is done for the window after that time.
+   * Looks for a burst of failures around the time `silentSinceMs`. It checks two windows of
+   * `windowMs` separately, one before and one after that time. If enough missed nodes fell silent
+   * within one window, they are all marked as part of a burst.
    */
   #markBurst(silentSinceMs: number, windowMs: number): void {
     const earlierLosses: LostNode[] = [];
@@ -409,8 +412,9 @@ class ExpectedNodes {
       const distanceMs = loss.silentSinceMs - silentSinceMs;
       if (!loss.isMissed || Math.abs(distanceMs) > windowMs) continue;
       if (distanceMs <= 0) earlierLosses.push(loss);
-      // Nodes that fell silent later can have failed earlier, because a suspicion that fewer nodes
-      // confirm lasts longer. So the window after `silentSinceMs` is checked too.
+      // Nodes are not always declared failed in the order in which they fell silent, because a
+      // suspicion lasts longer when fewer nodes confirm it. A node that fell silent after
+      // `silentSinceMs` may therefore be in the list already, so check the later window too.
       if (distanceMs >= 0) laterLosses.push(loss);
     }
     const minBurstSize = this.#minBurstSize(this.expected);
@@ -419,9 +423,9 @@ class ExpectedNodes {
   }
 
   /**
-   * Limits the number of lost nodes that are remembered. It first removes those that are not missed
-   * and are too old to become missed. It then removes the oldest, until no more remain than the
-   * cluster's peak size.
+   * Limits how many failed nodes are remembered. It first removes the nodes that failed more than
+   * `graceMs` ago and are not expected to come back. It then removes the oldest failures, until
+   * their number is at most the cluster's peak size.
    */
   #pruneLostNodes(nowMs: number): void {
     for (const [nodeId, lostNode] of this.#lostNodes) {

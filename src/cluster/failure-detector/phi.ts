@@ -234,8 +234,9 @@ function checkSettingsTogether(settings: PhiSettings, heartbeatIntervalMs: numbe
 }
 
 /**
- * The number of standard deviations of extra silence that the settings check assumes to be
- * tolerated. The default threshold is reached after 5.6 standard deviations.
+ * Used to check that the settings tolerate one lost heartbeat. The check assumes that a peer is
+ * probed only after an extra silence of this many standard deviations. With the default threshold,
+ * the exact number is 5.6.
  */
 const DEVIATIONS_TOLERATED = 5;
 

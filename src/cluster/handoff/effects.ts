@@ -33,8 +33,8 @@ export type QuorumState = 'majority' | 'uncertain' | 'minority';
  * Whether at least as many nodes are silent as respond. A single silent node never counts as half,
  * so that the survivor of a two-node cluster keeps serving.
  */
-export function hasLostHalf(silent: number, responding: number): boolean {
-  return silent >= Math.max(2, responding);
+export function hasLostHalf(silentCount: number, respondingCount: number): boolean {
+  return silentCount >= Math.max(2, respondingCount);
 }
 
 /** An action that the state machine asks its caller to carry out. */

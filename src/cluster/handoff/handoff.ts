@@ -48,7 +48,8 @@ export class Handoff {
   #view: HandoffView;
   #phaseState: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
   /**
-   * Since when the worker has owned keys without interruption, and its tags when it claimed them.
+   * `since` is when the worker's current, uninterrupted ownership of keys began. `tags` are the
+   * worker's tags from the last time that it was ready to claim keys.
    */
   #ownership: { since: number | undefined; tags: OwnershipStatus['tags'] } = { since: undefined, tags: {} };
   #fence: Fence = { kind: 'open' };
@@ -85,11 +86,15 @@ export class Handoff {
   }
 
   /**
-   * Records that a handler or a background job has started for a key. Needs no {@link poll}.
+   * Records that a handler or a background job has started for a key. There is no need to call
+   * {@link poll} afterwards.
    *
-   * A worker that serves a peer's key later reports that to the peer, which then discards its
-   * state. A read-only call (`isSafe`) on a worker without a majority is not reported. Otherwise
-   * the majority would have to discard its valid state when the partition heals.
+   * The key may belong to a peer that has failed or is unreachable. The local worker later tells
+   * that peer that it has served the key, and the peer then discards its state.
+   *
+   * There is one exception: a read-only call (`isSafe`) is not recorded while the local worker
+   * lacks a majority. Otherwise the workers on the majority side would have to discard their valid
+   * state when the partition heals.
    */
   recordServed(hash: number, isSafe: boolean, now: number): void {
     if (!isSafe || this.#fence.kind === 'open') this.#peers.recordServed(this.#view.self, hash, now);
@@ -162,8 +167,9 @@ export class Handoff {
     if (peer === undefined || (peer.pendingQuery && peer.pendingQuery.id !== request?.question)) return;
     if (response === 'notSharing') return peer.markNotSharing();
     peer.recordFailedRequest(this.#view.quorum === 'majority');
-    // Gossip will never report the failure of a peer that it does not know. So remove such a peer
-    // here, once gossip has had enough time to introduce it.
+    // The request has failed, and gossip may never have heard of this peer. In that case gossip
+    // will never report its failure either. So remove the peer here, but first give gossip enough
+    // time to learn of it.
     if (
       peer.gossipState === 'unknown' &&
       now >= (peer.silentSince ?? Number.NEGATIVE_INFINITY) + 2 * this.#options.gossipMs
@@ -221,9 +227,9 @@ export class Handoff {
   }
 
   /**
-   * Queries the workers that hold keys according to a peer, but that the local worker is not in
-   * contact with yet. If two workers start at the same time, at least one of them learns of the
-   * other in this way, even before gossip has introduced them.
+   * Queries the workers in `holders` that the local worker is not in contact with yet. `holders` is
+   * a peer's list of the workers that may hold keys. If two workers start at the same time, at
+   * least one of them learns of the other from such a list, even before gossip has introduced them.
    */
   #queryUnknownHolders(holders: readonly NodeInstance[], now: number): void {
     for (const instance of holders) {
@@ -236,13 +242,14 @@ export class Handoff {
   }
 
   /**
-   * Whether the peer reports that it served one of the local worker's keys after the local worker
-   * began to own keys (rule 4).
+   * Whether the peer reports a takeover that makes the local state stale (rule 4). In a takeover,
+   * the peer serves one of the local worker's keys. The state is stale if that happened after the
+   * local worker began to own keys.
    *
-   * The peer's clock is different, so the time of the takeover is converted by its age,
-   * `sentAt - stoodInAt`. Network delay makes a takeover seem more recent than it was. So each
-   * takeover is evaluated only once, or a delayed repetition of the report could invalidate state
-   * that was loaded in the meantime.
+   * The two workers have different clocks, so the local time of the takeover is estimated from its
+   * age, `sentAt - stoodInAt`. Network delay makes that estimate too recent. A delayed repetition
+   * of an old report could therefore invalidate state that was loaded after the takeover. To
+   * prevent that, each takeover is evaluated only once.
    */
   #reportsTakeover({ stoodInAt, sentAt, toEpoch }: OwnershipStatus, peer: HandoffPeer, now: number): boolean {
     if (stoodInAt === undefined || stoodInAt === peer.status?.stoodInAt || toEpoch !== this.#view.self.epoch)
@@ -258,9 +265,10 @@ export class Handoff {
   }
 
   /**
-   * Closes the fence when the majority is lost, and opens it when the majority is back (rule 5).
-   * Behind a closed fence, the worker holds its calls and checks whether the other `workers` still
-   * respond.
+   * Updates the {@link Fence}, which stops a worker from serving keys while it may be cut off from
+   * the cluster (rule 5). The fence closes when the worker no longer reaches a majority of the
+   * nodes, and opens when the majority is back. While the fence is closed, calls wait, and the
+   * worker checks whether the other `workers` still respond.
    */
   #updateFence(workers: readonly HandoffPeer[], now: number): void {
     const fence = this.#fence;
@@ -272,8 +280,9 @@ export class Handoff {
       const wasInContact =
         fence.kind === 'open' || (fence.kind === 'lifted' && fence.toleratedLostCount === fence.lostCount);
       if (!wasInContact) this.#queryPeers(this.#peers.all);
-      // Calls have already waited behind the fence, so that time counts towards the peers' timeout.
-      // The peers still get at least MIN_ANSWER_MS.
+      // If the worker was cut off, its calls have been waiting since it lost the majority. Count
+      // that time towards the timeout for the peers' answers, so that the calls do not wait twice.
+      // The peers still get at least MIN_ANSWER_MS to answer.
       const waitingSince =
         fence.kind === 'closed' && fence.isCutOff
           ? Math.max(fence.since, now + MIN_ANSWER_MS - MAX_WAIT_MS)
@@ -284,9 +293,10 @@ export class Handoff {
       (fence.kind === 'lifted' && hasLostHalf(lostCount - fence.toleratedLostCount, respondingCount))
     )
       this.#fence = { kind: 'closed', ...this.#startContactCheck(workers, now), isCutOff: false };
-    // When many nodes that are not workers die, the losses are noticed one after another. Repeat
-    // the check of the workers after each change, so that the losses do not add up to half of the
-    // cluster and close the fence again.
+    // The worker has no majority, but serves calls because all other workers have responded. If
+    // many other nodes have died, their failures are noticed one by one. Check the workers again
+    // after each change, because a successful check accepts the failures so far. Otherwise the
+    // failures would add up to half of the cluster, and the worker would hold its calls again.
     else if (fence.kind === 'lifted' && lostCount !== fence.lostCount)
       this.#fence = { ...fence, ...this.#startContactCheck(workers, now) };
   }
@@ -325,8 +335,8 @@ export class Handoff {
       this.#phaseState = { phase: 'idle', since: now };
       this.#peers.recordIdle();
     }
-    // Claiming replaces all pending queries. So first wait until every peer has said whether it
-    // took over the local keys.
+    // Claiming keys sends each peer a new query, which replaces any unanswered query. So claim only
+    // after every peer has answered whether it took over the local worker's keys.
     if (this.#view.isReady && !wantsKeys(this.phase) && !this.#peers.hasPending('takeover')) {
       for (const peer of this.#peers.all) if (peer.state === 'unreachable') peer.assumeClaim();
       this.#claimKeys(now);
@@ -355,9 +365,9 @@ export class Handoff {
     const listenerProgress = this.#listenerProgress;
     const { isStale } = listenerProgress;
     this.#assignment = undefined;
-    // While a peer may have taken over the local keys, the application's listeners must not run,
-    // because they might save stale state. The listeners of a new worker first run when the worker
-    // has its keys.
+    // Do not run the application's listeners in two cases, unless they must drop stale state.
+    // First, a peer may have taken over the local keys, and the listeners might then save outdated
+    // state. Second, a new worker is still waiting for its first keys.
     if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && listenerProgress.isEmpty))) return;
     const peers = this.#peers.all;
     const assignment = new KeyAssignment(this.#view.self, {
@@ -390,9 +400,9 @@ export class Handoff {
   }
 
   /**
-   * Exchanges membership lists with a peer whose status keeps contradicting gossip, which misses a
-   * change now and then. A caller that this worker refuses copies the worker's list to find the
-   * key's owner, so that list must be up to date.
+   * Gossip sometimes misses a change. So if a peer's own status keeps contradicting gossip, this
+   * method exchanges membership lists with that peer. The local list must be up to date for callers
+   * too: when this worker refuses a call, the caller copies the list to find the key's owner.
    */
   #repairView(now: number): void {
     for (const peer of this.#peers.all) {
@@ -447,7 +457,10 @@ type Fence =
   | { readonly kind: 'open' | 'expired' }
   /** `isCutOff` is set if another worker has not responded within {@link CONTACT_TIMEOUT_MS}. */
   | (ContactCheck & { readonly kind: 'closed'; readonly isCutOff: boolean })
-  /** `toleratedLostCount` is how many nodes were lost when all workers last responded. */
+  /**
+   * `toleratedLostCount` is how many nodes were silent, suspect or failed in the last check that
+   * all other workers answered. Only further losses can close the fence again.
+   */
   | (ContactCheck & { readonly kind: 'lifted'; readonly toleratedLostCount: number });
 
 /** A check whether the other workers of the service respond. */

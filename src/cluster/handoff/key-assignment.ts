@@ -61,7 +61,11 @@ export class KeyAssignment {
     return !this.isOwner && this.busy.size === 0;
   }
 
-  /** Whether this assignment leaves out every key for which `claimant` ranks higher. */
+  /**
+   * Whether the local worker leaves to `claimant` all keys for which `claimant` ranks higher. That
+   * is so if the assignment was computed with `claimant` as a competitor, or if the local worker
+   * owns no keys at all.
+   */
   yieldsTo(claimant: Claimant): boolean {
     return !this.isOwner || this.#claimants.has(claimant);
   }

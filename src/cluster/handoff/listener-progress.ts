@@ -8,8 +8,9 @@ import type { KeyAssignment } from './key-assignment.ts';
  */
 export class ListenerProgress {
   /**
-   * The last assignment whose listeners have finished. The application has state only for keys in
-   * this assignment or in {@link started}.
+   * The latest key assignment that the listeners have finished processing. The application has
+   * state only for the keys in this assignment, and for those in the assignment that is being
+   * processed ({@link started}).
    */
   finished: KeyAssignment;
   /** The last assignment whose listeners have started. */
@@ -43,10 +44,12 @@ export class ListenerProgress {
   }
 
   /**
-   * Returns true if the caller must now run the listeners with {@link started}.
+   * Decides whether the listeners must run now. They must if they are idle, and the assignment has
+   * changed, the state is stale, or {@link repeat} was called. If the result is true, the caller
+   * must pass them the assignment in the field {@link started}.
    *
-   * If the listeners run only because of {@link repeat}, `started` remains the same object. That
-   * lets the caller skip the listeners that have already seen it.
+   * If the assignment is unchanged and the run is only a repetition, that field keeps the same
+   * object. The caller can then skip the listeners that have already seen that object.
    */
   tryStart(assignment: KeyAssignment): boolean {
     const isSameAssignment = !this.isStale && assignment.equals(this.started);

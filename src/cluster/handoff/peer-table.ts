@@ -84,8 +84,9 @@ export class PeerTable {
   }
 
   /**
-   * Records that the local worker has released all its keys. Peers that appear later cannot have
-   * held a key at the same time, so no takeover is reported to them.
+   * Records that the local worker has released all its keys, and forgets when it last served a key.
+   * A new peer is normally told that time, in case both workers held the same key. A peer that
+   * appears from now on cannot have had such an overlap.
    */
   recordIdle(): void {
     this.#lastServedAt = undefined;

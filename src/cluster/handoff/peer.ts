@@ -68,8 +68,10 @@ export class HandoffPeer implements Claimant {
   #lastStatusAt = Number.NEGATIVE_INFINITY;
 
   /**
-   * `servedAt` is when the local worker last served any key. The peer may have held that key while
-   * it was still unknown here, so that time is reported to it as a takeover.
+   * `servedAt` is when the local worker last served any key, or undefined if it has served none
+   * since it was last idle. The local worker did not know this peer then, so both may have held
+   * that key at once. To be safe, it tells the peer that it took over one of the peer's keys at
+   * that time.
    */
   constructor({ nodeId, epoch, address }: NodeInstance, servedAt: number | undefined) {
     this.nodeId = nodeId;
@@ -126,7 +128,10 @@ export class HandoffPeer implements Claimant {
     return this.#syncAt ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Whether the local worker must not serve the keys for which the peer ranks higher. */
+  /**
+   * Whether the peer competes for keys. If so, the local worker must leave it every key for which
+   * the peer ranks higher in rendezvous hashing.
+   */
   get isClaimant(): boolean {
     return this.#state === 'active' ? this.#claimsKeys : this.#gossipState === 'ready';
   }
@@ -190,9 +195,9 @@ export class HandoffPeer implements Claimant {
     const [formerGossipState, formerState] = [this.#gossipState, this.#state];
     if (gossipState === formerGossipState) return false;
     this.#gossipState = gossipState;
-    // If gossip reports the failure of a peer that has just sent a status, the peer is probably
-    // alive and its refutation is still spreading. It also relies on the response that it got. So
-    // contact the peer once more before taking over its keys.
+    // Gossip may report a peer as failed just after that peer has sent a status. The peer is then
+    // probably alive, and its refutation is still spreading. The peer also still trusts the local
+    // worker's response to that status. So contact the peer once more before taking over its keys.
     if (gossipState === 'failed' && formerState === 'active' && now - this.#lastStatusAt < LATE_GOSSIP_MS)
       this.schedule.forceResend();
     else if (gossipState === 'failed') this.#giveUp('failed');

@@ -74,8 +74,9 @@ function isRelevantChange(
   if (next.question !== 0 && next.question !== last.question) return true;
   // The local worker has a new or more complete answer to the peer's query.
   if (next.answers !== 0 && (next.answers !== last.answers || (next.hasReleased && !last.hasReleased))) return true;
-  // What remains is the release of keys whose handlers were still running. That matters if it was
-  // the last such key, or if the key moves to this peer.
+  // The only other relevant change is in `busy`, the keys that the local worker has lost but is
+  // still using. Tell the peer when that list becomes empty, or when a key that moves to this peer
+  // drops out of it.
   if (last.busy.length === 0) return false;
   const busyKeys = new Set(next.busy);
   return busyKeys.size === 0 || last.busy.some((hash) => !busyKeys.has(hash) && isPeersKey(hash));

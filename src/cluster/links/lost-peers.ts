@@ -16,11 +16,14 @@ interface LostPeersOptions {
  * Remembers the last few nodes with which this node exchanged membership lists. If such a node
  * vanishes from the member list, it is called a few more times.
  *
- * The SWIM state machine retries only failed nodes, at the address that gossip reports. A malicious
- * member can claim that all other nodes have left or moved, or crowd them out of the member list.
- * Without a live seed, the nodes would then never meet again. That member cannot put false entries
- * into this list, because an exchange requires a certificate. A real departure costs the whole
- * cluster only a few dozen extra calls, regardless of its size.
+ * This protects against a malicious member. Such a member can claim that all other nodes have left
+ * or moved, or crowd them out of the member list. SWIM would not repair that, because it retries
+ * only failed nodes, and only at the address that gossip reports. Without a live seed, the nodes
+ * would never meet again.
+ *
+ * The malicious member cannot add false entries to the remembered nodes, because an exchange
+ * requires a certificate. When a node really leaves, the whole cluster makes only a few dozen extra
+ * calls, regardless of the cluster's size.
  */
 export class LostPeers {
   readonly #options: LostPeersOptions;
@@ -41,8 +44,8 @@ export class LostPeers {
   }
 
   /**
-   * Remembers a node that has responded at this address and with this epoch, or that the first seed
-   * of the local node has listed as alive.
+   * Remembers a node with its address and epoch. Call this when the node has responded. It is also
+   * called at the local node's first join, for each node that the seed lists as alive.
    */
   record({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
     keepRecent(this.#peers, {
@@ -98,7 +101,10 @@ function isListedAt(node: NodeInfo | undefined, address: string): boolean {
   return node?.address === address && node.state !== 'left';
 }
 
-/** How many peers each node remembers. Together, the peers of all nodes connect the cluster. */
+/**
+ * How many peers each node remembers, so that it can call them if they vanish from its member list.
+ * A few are enough: every node calls its own peers, and together these calls reconnect the cluster.
+ */
 const MAX_REMEMBERED_PEERS = 8;
 const MAX_CALLS_PER_PEER = 3;
 const CHECK_EVERY_MS = 5_000;

@@ -59,8 +59,8 @@ export class ViewSnapshot {
 
   /**
    * Returns the nodes for a caller's first update. Nodes that left a while ago are omitted. Nodes
-   * that have just left are included, because a caller that got its list from another node before
-   * may still have calls running on them.
+   * that have just left are included, because the caller may still have calls running on them. That
+   * happens if the caller has only just switched to this node as the source of its member list.
    */
   #initialNodes(): readonly NodeInfo[] {
     const allNodes = [...this.#nodes.values()];

@@ -23,7 +23,10 @@ export class ConnectivityMonitor {
   /** Since when each node has been watched by heartbeats. */
   #watchedSince = new Map<string, number>();
   #lastJoinedId: string | undefined;
-  /** For each node, the time at which the next node joined after it. */
+  /**
+   * Maps each node id to the time of the first join that followed that node's own join. If A joins
+   * and then B joins, the entry for A is the time of B's join.
+   */
   readonly #nextJoinAt = new Map<string, number>();
 
   constructor(swim: Swim, settings: SwimSettings, now: number) {
@@ -92,10 +95,12 @@ export class ConnectivityMonitor {
   }
 
   /**
-   * Counts silent or failed nodes, except nodes that seem to have restarted under a new id. A node
-   * seems to have restarted if it has not been heard from since the next node joined. Otherwise the
-   * dead processes of one node in a crash loop would add up to half of the cluster. Each join
-   * excludes at most one node in this way.
+   * Counts the given silent or failed nodes, but skips those that seem to have restarted under a
+   * new id. Otherwise the dead processes of one node in a crash loop would add up to half of the
+   * cluster.
+   *
+   * Suppose that A joined, and B was the next node to join. If A has been silent since B joined, B
+   * is taken to be A after a restart. Each join therefore excludes at most one node.
    */
   #countLostNodes(nodes: readonly { readonly nodeId: string; readonly lastContactMs?: number | undefined }[]): number {
     return nodes.filter(

@@ -203,8 +203,9 @@ export class NodeKeys implements LocalKeys {
     // Errors of a filter are ignored here, because the listener's `WorkerRegistry` logs them.
     const matchesFilters = (tags: Tags): boolean =>
       [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
-    // A node that does not announce its services counts as a worker only if the local node does not
-    // announce any either. This matches how callers choose workers.
+    // A node may not announce its services at all. If the local node announces its own, such a node
+    // does not count as a worker. If the local node announces none either, it does count. Callers
+    // choose workers by the same rule.
     const announcesServices = localNode.services !== undefined;
     const gossipStateOf = ({ state, tags, services }: NodeInfo): GossipState => {
       if (state === 'failed' || state === 'left') return state;

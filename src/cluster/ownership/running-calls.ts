@@ -7,7 +7,10 @@ import type { KeyAssignment } from '../handoff/key-assignment.ts';
 
 interface RunningCallsParts {
   readonly clock: Clock;
-  /** Called when a handler has ended that kept its key from moving to another worker. */
+  /**
+   * A key cannot move to another worker while a unary handler runs for it. This function is called
+   * when a handler that was delaying such a move has ended.
+   */
   onKeyFree(): void;
   warn(about: 'slowHandler' | 'cutHandler', method: string): void;
 }

@@ -78,9 +78,10 @@ export class ServiceKeys {
   dispatch(keyed: KeyedCall): unknown {
     const now = this.#dependencies.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    // Shortly after another worker has taken over keys, a call may arrive that a partition has
-    // delayed, and whose retry has long since run elsewhere. Its cancellation may be right behind
-    // it, so read the pending input before starting the handler.
+    // If another worker has recently taken over this worker's keys, there may have been a
+    // partition. This call may then be an old one that was delayed in the network, and its retry
+    // may already have run elsewhere. The cancellation of such a call may arrive right behind it,
+    // so read the pending input before starting the handler.
     const mayBeLate = now - this.#lastStaleAt < MAX_WAIT_MS;
     if (verdict !== 'hold' && !mayBeLate) return this.#beginCall(keyed, verdict === 'run', now);
     const callOutcome = new Deferred<unknown>();

@@ -66,8 +66,8 @@ export class AttemptMonitor implements DeadlineEntry {
    */
   #overdueAtMs = 0;
   /**
-   * Whether the attempt is overdue, but is covered by its worker's allowance of overdue calls. See
-   * {@link CallTimes.tryUseAllowance}.
+   * Whether the attempt is overdue but was not counted as a failure. Each worker is allowed a few
+   * overdue calls, because some calls simply take long. See {@link CallTimes.tryUseAllowance}.
    */
   #isWithinAllowance = false;
   /** Whether a parallel attempt at another worker began later and still responded first. */
@@ -244,8 +244,9 @@ export class AttemptMonitor implements DeadlineEntry {
     if (!isWorkerGone && attempt.call !== undefined && ageMs >= MAX_CHECK_INTERVAL_MS)
       stats.recordAccepted(this.#nodeId);
     if (!isWorkerGone && !this.#isResumed && this.#countsAsFailure(now)) this.#recordUnhealthy(now, true);
-    // Also check whether the worker is half-open, because a short ejection can begin and end
-    // between two checks.
+    // The attempt is stuck if it was counted as too slow and its worker is an outlier. That
+    // includes a worker that is being probed after an ejection (half-open), because a short
+    // ejection can begin and end between two checks.
     const isStuck = this.#overdueAtMs > 0 && stats.isOutlier(this.#nodeId, now);
     if (isWorkerGone) attempt.replace();
     else if (!this.#mayBeQuiet && (isStuck || stats.isEjected(this.#nodeId, now))) attempt.hedge(retries);
@@ -297,8 +298,8 @@ export class AttemptMonitor implements DeadlineEntry {
       elapsedMs < overdueMs
         ? Math.min(overdueMs - elapsedMs, MAX_CHECK_INTERVAL_MS)
         : Math.min(Math.max(overdueMs, elapsedMs / 4), MAX_CHECK_INTERVAL_MS);
-    // Being late only matters if hedging is on or the worker is ejected or being probed. Otherwise,
-    // skip the check at that threshold.
+    // Also check at `lateMs`, the age at which a slow call may be sent to a second worker. That
+    // check is needed only if hedging is on, or if the worker is ejected or being probed.
     if (this.#route.budgets.hedges !== undefined || stats.isEjected(this.#nodeId, now)) {
       const { lateMs } = this.#callTimes;
       if (elapsedMs < lateMs) waitMs = Math.min(waitMs, lateMs - elapsedMs);
@@ -335,9 +336,10 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * Whether a stream reached its deadline before its worker had had the time that streams usually
-   * need. This is always assumed for a resumed stream, because earlier workers have used up part of
-   * its time.
+   * Whether a stream reached its deadline because it had too little time, and not because its
+   * worker was slow. That is so if its reader has waited less in total than streams usually take.
+   * It is always assumed for a resumed stream, because earlier workers have used up part of its
+   * time.
    */
   #isCutShort(now: number): boolean {
     if (now < this.#attempt.owner.deadlineAt - 1) return false;

@@ -167,8 +167,8 @@ export class Attempt implements CallHandle {
   }
 
   /** Cancels this attempt, because a parallel (hedged) attempt has responded first. */
-  cancel(faster: Attempt): void {
-    if (faster.startedAt > this.startedAt) this.monitor.overtaken(this.#now());
+  cancel(fasterAttempt: Attempt): void {
+    if (fasterAttempt.startedAt > this.startedAt) this.monitor.overtaken(this.#now());
     this.cancelled = LOST_RACE_ERROR;
     this.call?.cancel(LOST_RACE_ERROR);
   }

@@ -216,9 +216,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Makes later attempts send this upload instead of the original one. Returns false, and keeps the
-   * original, if the new upload can be read only once: a full worker may refuse an attempt, and the
-   * upload would then have to be sent again.
+   * Replaces the call's stream of requests with `source` for all later attempts. The new stream
+   * must be readable more than once, because a full worker may refuse an attempt, and the stream is
+   * then sent again. If `source` can be read only once, the original stream is kept and the result
+   * is false.
    */
   #switchUploadTo(source: unknown): boolean {
     const requests = toRequests(source as Iterable<unknown>);

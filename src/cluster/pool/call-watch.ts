@@ -99,8 +99,8 @@ export class CallWatch {
 
   /**
    * Records that a call starts waiting for a worker. Must be called in the call's async context.
-   * `since` is the start time of the call, or undefined if a handler may already have received it.
-   * Returns a function to call once when the wait ends.
+   * `since` is the start time of the call. Pass undefined instead if an earlier attempt of the call
+   * may have reached a handler. Returns a function to call once when the wait ends.
    */
   beginWait(call: Omit<WatchedCall, 'request'>, since: number | undefined): () => void {
     const { runtime } = this.#host;

@@ -58,8 +58,9 @@ export interface ClusterCall {
    */
   readonly policy?: RetryPolicy | undefined;
   /**
-   * Returns the workers that this call currently prefers, which takes precedence over the option
-   * `prefer`. Each set narrows the result of the previous set.
+   * Returns sets of workers that this call currently prefers. The sets are applied in order, and
+   * each narrows the choice that the previous set has left. They take precedence over the call
+   * option `prefer`.
    */
   readonly prefer?: (() => readonly NodeIds[]) | undefined;
   /**

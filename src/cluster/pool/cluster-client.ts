@@ -282,9 +282,11 @@ export class ClusterClient {
    * has joined, left, restarted or changed its readiness. Returns a function that unsubscribes the
    * listener. A pool from `createPool` learns of changes only while it is in use.
    *
-   * If this node itself serves the service with `@ownerOf`, the listener also runs once at the
-   * start. Keys that this node loses then move only after the listener's promise has settled, or
-   * after 10 s. In that case, `filter` selects the workers that share the keys.
+   * More rules apply if this node itself serves the service with `@ownerOf`:
+   * - The listener also runs once at the start.
+   * - When this node loses keys, they move only after the listener's promise has settled, or after
+   *   10 s.
+   * - `filter` selects the workers that share the keys.
    *
    * @example
    * workers.onOwnersChange('CacheService', (ownerOf) => {
@@ -405,8 +407,9 @@ export class ClusterClient {
     options: AllowUndefined<CallOptions> = {},
   ): Promise<WorkerOutcome[]> {
     expectPublic(method);
-    // Reject only `nodeId` and `ownerOf`. Earlier releases ignored other affinities here, so they
-    // remain allowed for compatibility.
+    // This method calls every worker, so reject the options that name a single worker: `nodeId` and
+    // `affinity.ownerOf`. Other affinities stay allowed, because earlier releases ignored them
+    // here.
     if (options.nodeId !== undefined || Object(options.affinity).ownerOf !== undefined)
       expectNoAddress('callAllWorkers', options as CallOptions);
     return this.#withTimeLeft(method, options as CallOptions, (remainingOptions) =>

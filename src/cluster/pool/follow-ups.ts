@@ -1,7 +1,9 @@
 /**
- * Recognizes follow-up calls, which are calls from a handler whose earlier call has already been
- * dequeued. Under overload, a follow-up call goes first so that the earlier work is not wasted. The
- * calls of one handler are recognized by their common signal and deadline, which they get from
+ * Recognizes follow-up calls. A handler may call workers several times in a row. Once its first
+ * call has waited in a queue and left it, its next call is a "follow-up call". Under overload, a
+ * follow-up call goes first, so that the work of the first call is not wasted.
+ *
+ * The calls of one handler are recognized by their common signal and deadline, which they get from
  * `context.callOptions()`.
  */
 import type { AnySignal } from '../../base/util/abort.ts';

@@ -92,8 +92,9 @@ export class KeyOwners {
         const keyHolder = holderOf(toKeyString(key));
         if (keyHolder === undefined) return undefined;
         const { nodeId, epoch, address, tags } = keyHolder;
-        // The handoff can learn of a process earlier or later than gossip does. If the registry
-        // does not list this process, build the worker from what the handoff knows.
+        // The key's holder comes from the handoff, the protocol that moves keys between workers.
+        // The registry gets its workers from gossip, so it may not list the holder's process. In
+        // that case, build the worker from the holder's details.
         const listedWorker = workerAt(this.#pool.updated(), { kind: 'node', nodeId });
         return toSnapshot(
           listedWorker?.epoch === epoch

@@ -59,8 +59,9 @@ export class KeyedStreams {
   }
 
   /**
-   * Removes the crash from the stream's retry policy if the process that the stream last left is
-   * alive again. That process was only paused or partitioned, and did not crash.
+   * When a stream leaves a failed worker, its retry policy counts a crash. If the same process is
+   * alive again, it was only paused or partitioned. This method then removes that crash from the
+   * policy.
    */
   #forgetCrashIfBack(policy: RetryPolicy): void {
     const failedProcess = this.#lastFailedProcess.get(policy);
@@ -152,10 +153,14 @@ export class KeyedStreams {
 }
 
 /**
- * Whether the node that provides the membership view may itself be partitioned from the cluster. If
- * so, the workers that it has declared failed probably still own their keys. The failure of a
- * single worker is believed even without a quorum, because a cluster of two nodes, or one whose
- * callers have died, could otherwise never fail over.
+ * Whether this view of the membership may come from a node that is itself partitioned from the
+ * cluster. If so, the workers that it lists as failed probably still own their keys. There are two
+ * signs of that:
+ * - At least as many nodes are suspect as are alive.
+ * - The node has no quorum, and lists several workers as failed.
+ *
+ * A single failed worker is believed even without a quorum. Otherwise a cluster could never fail
+ * over if it has only two nodes, or if its callers have died.
  */
 function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: WorkerRegistry): boolean {
   const countInState = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;

@@ -226,7 +226,7 @@ export class OwnCalls {
 }
 
 interface CallOwner {
-  /** The word that error messages use for the owner. */
+  /** What error messages call the object that makes the calls: a cluster node, or a pool. */
   readonly name: 'node' | 'pool';
   /**
    * Called with true when the number of calls in flight rises above zero, and with false when it

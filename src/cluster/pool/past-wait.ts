@@ -7,8 +7,8 @@ import type { WaitingCalls } from './waiting-calls.ts';
 import type { SearchingCall } from './worker-search.ts';
 
 /**
- * Remembers how long a call waited after the call has left its queue. If the caller later gives up,
- * this object reports a loss to the queue, which learns that the wait was too long. It holds no
+ * Remembers the queue wait of a call that has left its queue. If the caller later gives up on the
+ * call, this object tells the queue, which learns that the wait was too long. The object holds no
  * reference to the request, so that the request can be garbage-collected.
  */
 export class PastWait {
@@ -17,8 +17,8 @@ export class PastWait {
   readonly #signal: AnySignal | undefined;
   readonly #deadlineAt: number;
   /**
-   * The time until which the wait makes up more than a quarter of the call's age. If the caller
-   * gives up later, the wait is not blamed.
+   * If the caller gives up before this time, the wait in the queue is blamed. After this time, the
+   * wait makes up less than a quarter of the call's age, and is no longer blamed.
    */
   readonly #waitIsBlamedUntil: number;
   /**
@@ -27,7 +27,10 @@ export class PastWait {
    */
   #queueItem: (QueueItem & Wait) | undefined;
 
-  /** `first` is the wait of this call, or of an earlier call of the same handler. */
+  /**
+   * `firstWait` is the queue wait to report. It belongs to this call, or to an earlier call of the
+   * same handler.
+   */
   constructor(
     waiting: WaitingCalls,
     key: QueueKey,
@@ -58,10 +61,12 @@ export class PastWait {
   }
 
   /**
-   * Detects the case that the call succeeds, but leaves the handler that made it too little time
-   * for its remaining work. The handler's signal then aborts at about the call's deadline. This
-   * method checks the signal shortly before and after the deadline, because a finished call must
-   * not leave a listener on the signal.
+   * A call can succeed so late that the handler that made it runs out of time afterwards. The
+   * handler's signal then aborts at about the call's deadline. This method detects that abort, and
+   * reports it to the queue like a caller that has given up.
+   *
+   * It checks the signal shortly before and after the deadline, because a finished call must not
+   * leave a listener on the signal.
    */
   watchHandler(deadlines: DeadlineTimer): void {
     const signal = this.#signal;

@@ -17,8 +17,9 @@ export interface QueueKey {
 /** A call that no worker can take right now. */
 export interface WaitingCall<T> extends QueueItem {
   /**
-   * Whether an earlier call of the same handler has already been dequeued. Under overload, this
-   * call then goes first, because the work of the earlier call would otherwise be wasted.
+   * Whether this call comes from a handler that has already had an earlier call served from a
+   * queue. Under overload, such a call goes first, so that the work of the earlier call is not
+   * wasted.
    */
   readonly isFollowUp?: boolean;
   /**
@@ -28,8 +29,8 @@ export interface WaitingCall<T> extends QueueItem {
   readonly isAffinityTargetFull?: (() => boolean) | undefined;
   readonly maxOvertakes?: number;
   /**
-   * `hasBusyWorker` tells whether the call has a worker to wait for. Only then does the call's
-   * priority protect it from being shed in favor of a call of another service.
+   * `hasBusyWorker` is true if a worker could take the call once it has a free slot. While it is
+   * false, the call may be shed in favor of another service's call, even one with a lower priority.
    */
   readonly wait?: { readonly hasBusyWorker: boolean };
   /** Returns the key of the queue for the call, which can change while it waits. */
@@ -124,8 +125,9 @@ export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
   }
 
   /**
-   * Ends the wait in a microtask. If an attempt starts before that microtask runs, the attempt
-   * remains the outcome, because only the caller can release the attempt's slot.
+   * Ends the wait in a microtask, with the error of `failure` if there is one. An attempt may still
+   * start before that microtask runs. The wait then resolves with that attempt instead, because the
+   * attempt holds a slot that only the caller can release.
    */
   end(failure?: { readonly error: unknown }): void {
     void Promise.resolve().then(() => {

@@ -17,8 +17,10 @@ import type { ServiceCapacity } from './service-capacity.ts';
 
 /**
  * The routing information for one method: the workers that a call may reach, and the client's
- * statistics, capacities and retry budgets for them. Consecutive calls without an address share one
- * route, so a shared route holds no state of an individual call.
+ * statistics, capacities and retry budgets for them.
+ *
+ * A call that must reach one particular worker gets a route of its own. Other consecutive calls
+ * share one route, so a shared route holds no state of an individual call.
  */
 export class MethodRoute {
   readonly context: ClientContext;
@@ -168,7 +170,8 @@ export class MethodRoute {
   unavailable(missing: NodeIds, incompatible?: NodeIds): readonly NodeIds[] {
     const { connections } = this.context;
     // A broadcast call has no other worker to go to, and does not wait in the queue for a
-    // reconnect. So it skips its worker only after a reconnect has failed too.
+    // reconnect. So one failed connection does not exclude its worker. The worker is excluded only
+    // after a reconnect has failed too.
     const unreachableWorkers = this.#isBroadcast ? connections.stillUnreachable : connections.unreachable;
     const excludedSets = listSets(unreachableWorkers, missing, this.pool.serviceWorkers.notServing);
     return incompatible === undefined ? excludedSets : [...excludedSets, incompatible];
@@ -190,10 +193,13 @@ export class MethodRoute {
   }
 
   /**
-   * Whether some worker could take the call if it had a free slot. This includes workers that were
-   * declared failed but still have calls from this client, because their event loop may only be
-   * blocked. Such workers do not count for a broadcast, and for a call with a target they count
-   * only if the call names their node id.
+   * Whether some worker could take the call if it had a free slot.
+   *
+   * A worker that was declared failed also counts while it still has calls from this client,
+   * because its event loop may only be blocked. There are two exceptions:
+   * - A broadcast never waits for a failed worker.
+   * - A call that already resolves to one worker waits for a failed worker only if it names that
+   *   worker's node id.
    */
   hasBusyWorker(incompatible: NodeIds | undefined): boolean {
     const { registry } = this.context;
@@ -206,8 +212,9 @@ export class MethodRoute {
   }
 
   /**
-   * Whether any worker is left that might decode a request which the `incompatible` workers could
-   * not. An unreachable worker counts only if it is known to have a newer definition.
+   * The `incompatible` workers could not decode the call's request. Returns whether another worker
+   * is left that might decode it. An unreachable worker counts only if it is known to have a newer
+   * definition of the method.
    */
   hasPossibleDecoder(incompatible: NodeIds = NO_NODE_IDS): boolean {
     const { lacking, newerWorkers } = this.stats;

@@ -2,7 +2,10 @@ import { RetryBudget } from '../../rpc/retry/retry-budget.ts';
 
 /** The budgets that limit the extra attempts of one service's calls. */
 export interface Budgets {
-  /** The budget for retries, and for parallel attempts whose first worker is ejected. */
+  /**
+   * The budget for retries. It also pays for a parallel attempt that starts because the worker of
+   * the first attempt is stuck or ejected.
+   */
   readonly retries: RetryBudget;
   /**
    * The budget for parallel attempts that start because the first attempt is slower than usual.

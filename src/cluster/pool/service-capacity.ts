@@ -101,8 +101,9 @@ export class ServiceCapacity {
     const windows = nodeId === undefined ? this.#windowsByWorker.values() : [this.#windowsByWorker.get(nodeId)];
     for (const window of waitingCount === 0 ? windows : []) {
       if (window === undefined) continue;
-      // If a reservation with a lower priority is pending, withdraw it. The worker then gets a
-      // call, refuses it, and receives a new reservation request with the higher priority.
+      // The worker may already have a reservation request with a lower priority. Withdraw that
+      // request in order to replace it. This client then sends the worker a call, is refused, and
+      // asks for a new reservation with the higher priority.
       if (window.request && window.request.priority < priority) window.request.withdrawal.abort();
       else if (!window.isReserving && this.#needsReservation(window)) void this.#reserveSlot(window);
     }
@@ -210,10 +211,12 @@ export class ServiceCapacity {
   }
 
   /**
-   * Whether to ask a worker to reserve a slot. That is usually unnecessary if this client's own
-   * calls fill the worker's whole capacity, because the end of a call shows that a slot is free.
-   * But the worker would give that slot to another client, unless it knows that a more urgent call
-   * is waiting here.
+   * Whether to ask a worker to reserve its next free slot for this client. When this client can
+   * send the worker no more calls, there are two reasons to ask:
+   * - Refusals have shrunk the window below the worker's capacity. Other clients may hold the
+   *   remaining slots, and this client cannot see when their calls end.
+   * - A waiting call is more urgent than one that this client has sent there. Unless the worker
+   *   knows that, it would give its next slot to another client.
    */
   #needsReservation({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
     if (inUse < Math.min(max, worker.capacity)) return false;

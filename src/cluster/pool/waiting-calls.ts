@@ -245,21 +245,27 @@ export class WaitingCalls implements EntryHost {
   }
 
   /**
-   * Selects the call to shed after the call `added` has joined the queue `own`. The selection
-   * narrows step by step: the service with the most waiting calls, its lowest priority, the longest
-   * queue, the largest tenant, and that tenant's newest call. Ties go against the added call. A
-   * call with a higher priority than the added one is shed only if it has no worker to wait for.
+   * Selects the call to shed after `addedCall` has joined `ownQueue`. The selection narrows step by
+   * step:
+   * 1. the service with the most waiting calls
+   * 2. the lowest priority of that service
+   * 3. the longest queue with that priority
+   * 4. the tenant with the most calls there
+   * 5. that tenant's newest call
+   *
+   * In a tie, the queue and tenant of `addedCall` lose. A call with a higher priority than
+   * `addedCall` is shed only if it has no worker to wait for.
    */
-  #leastImportantEntry(own: CallQueue, added: QueueItem): QueueEntry {
+  #leastImportantEntry(ownQueue: CallQueue, addedCall: QueueItem): QueueEntry {
     const backlogByService = new Map<string, number>();
     for (const { key, calls } of this.#queues.values())
       backlogByService.set(key.service, (backlogByService.get(key.service) ?? 0) + calls.size);
     const backlogOf = ({ key }: CallQueue): number => backlogByService.get(key.service) ?? 0;
-    let queueToShed = own;
+    let queueToShed = ownQueue;
     for (const queue of this.#queues.values()) {
       const { lowestPriority, size } = queue.calls;
       if (lowestPriority === undefined) continue;
-      if (lowestPriority > added.priority && queue.calls.leastImportant(added.tenant)?.call.wait?.hasBusyWorker)
+      if (lowestPriority > addedCall.priority && queue.calls.leastImportant(addedCall.tenant)?.call.wait?.hasBusyWorker)
         continue;
       const shedOrder =
         backlogOf(queue) - backlogOf(queueToShed) ||
@@ -267,7 +273,7 @@ export class WaitingCalls implements EntryHost {
         size - queueToShed.calls.size;
       if (shedOrder > 0) queueToShed = queue;
     }
-    return queueToShed.calls.leastImportant(added.tenant) as QueueEntry;
+    return queueToShed.calls.leastImportant(addedCall.tenant) as QueueEntry;
   }
 
   #shedEntry(entry: QueueEntry): void {

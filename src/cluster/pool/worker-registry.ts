@@ -306,8 +306,9 @@ export class WorkerRegistry {
       affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: workerCountOf(pool) };
     if (zone === undefined) return this.#strategy.pick(candidates, context);
     const affinityTarget = affinity === undefined ? undefined : this.affinityTargetOf(pool, affinity);
-    // A key whose cache is in another zone gets a different threshold for returning. Otherwise the
-    // key would change zones whenever the load is near the threshold, and lose its cache each time.
+    // If the call's cache is outside the preferred zone, the call needs a larger load difference to
+    // move back (hysteresis). With a single threshold, calls with the same key would keep changing
+    // zones, and lose their cache each time.
     const isCachedElsewhere = affinityTarget !== undefined && affinityTarget.tags.zone !== zone;
     return this.#strategy.pick(chooseZone(candidates, zone, isCachedElsewhere), context);
   }
@@ -624,10 +625,12 @@ function workerCountOf({ healthy, suspect }: CandidatePool): number {
 }
 
 /**
- * Narrows the candidates to the workers of the preferred zone, unless that zone has none or its
- * workers have about twice the load of the others. If the call's cache is in another zone
- * (`isCachedElsewhere`), the call stays outside the preferred zone until the workers there have
- * twice the load of those inside.
+ * Narrows the candidates by zone. Normally only the workers of the preferred `zone` remain. All
+ * candidates remain if that zone has no workers, or if its workers have about twice the load of the
+ * others.
+ *
+ * If the call's cache is in another zone (`isCachedElsewhere`), only the workers outside `zone`
+ * remain. The call returns to `zone` once the outside workers have twice the load of those inside.
  */
 function chooseZone(
   candidates: readonly LiveWorker[],

@@ -58,14 +58,15 @@ export class WorkerSearch {
   }
 
   /**
-   * Returns a free worker, or undefined if there is none or other calls are already waiting for the
-   * same workers. For a hedge, `running` is the worker of the first attempt, which is excluded.
+   * Returns a free worker. Returns undefined if there is none, or if other calls are already
+   * waiting for the same workers. For a hedge (a parallel second attempt), `runningWorker` is the
+   * worker of the first attempt, and is excluded.
    */
-  findNow(now: number, running?: Worker): Worker | undefined {
+  findNow(now: number, runningWorker?: Worker): Worker | undefined {
     // Workers that were full are normally tried again after a wait in the queue, but a hedge never
     // queues. Trying them again right away is safe, because a timer paces the hedges.
-    if (running) this.#fullWorkers = NO_WORKERS;
-    return this.#route.context.waiting.mustQueue(this) ? undefined : this.#chooseWorker(now, running);
+    if (runningWorker) this.#fullWorkers = NO_WORKERS;
+    return this.#route.context.waiting.mustQueue(this) ? undefined : this.#chooseWorker(now, runningWorker);
   }
 
   /** Returns a free worker for a call that is first in its queue. */
@@ -105,8 +106,8 @@ export class WorkerSearch {
     const preferredSets = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
     const filters: PickFilters = {
       excluded: this.#refusingWorkers.size > 0 ? [...excluded, this.#refusingWorkers] : excluded,
-      // A request of the model gateway may be what makes the servers fail, so even an ejected
-      // server ranks above one that has already failed this request.
+      // A request of the model gateway may itself be the reason why model servers fail. So a worker
+      // that has already failed this request ranks last, even below an ejected worker.
       ejected: policy.rules.isRelayed ? [...stats.ejected(now), failedWorkers] : stats.ejected(now),
       failed: listSets(failedWorkers),
       full: listSets(context.registry.full, capacity.full, this.#fullWorkers),
@@ -212,8 +213,9 @@ export class WorkerSearch {
       group,
       stats.hasExcludedWorkers(context.runtime.clock.now()) ? method.name : '',
     );
-    // A suspect worker gets calls that name its node id, but not calls for its keys, so these two
-    // kinds of calls need separate queues then.
+    // Calls to one particular worker get a queue for that worker. While the worker is suspect, it
+    // still gets calls that name its node id, but calls for its keys must wait. So the two kinds of
+    // calls then have separate queues.
     return address === undefined
       ? defaultKey
       : capacity.queueKeyFor(
@@ -224,10 +226,12 @@ export class WorkerSearch {
   }
 
   /**
-   * Returns the workers that have failed the call, for as long as the call should wait rather than
-   * go back to them. After that time, returns an empty set. A call that could be retried once more
-   * waits for `waitForWorkerMs`, or for half of its remaining time if that is less. Before its last
-   * attempt, a call waits for nine tenths of its remaining time.
+   * Returns the workers that have failed this call and should be avoided. The call waits for
+   * another worker only for a limited time. After that, this method returns an empty set, so that
+   * the call may go back to them.
+   * - If another retry could follow the next attempt, the limit is `waitForWorkerMs`, or half of
+   *   the call's remaining time if that is less.
+   * - If the next attempt is the last, the limit is nine tenths of the remaining time.
    */
   #failedWorkers(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
     const { policy, deadlineAt, maxAttempts } = this.#call;
@@ -258,13 +262,14 @@ export const REFUSAL_PAUSE_MS = 50;
  */
 const FALLBACK_AFTER_FACTOR = 2;
 /**
- * The total time for which the retries of a call wait for paused workers, if the next attempt is
- * the call's last.
+ * A worker can ask callers for a pause. Before its last attempt, a call waits for such workers for
+ * at most this long in total.
  */
 const PAUSED_WAIT_MS = 5_000;
 /**
- * The total time for which the retries of a call wait for paused workers, if the call could be
- * retried once more. By default, a read-only server asks for a pause of up to 1.5 s.
+ * A worker can ask callers for a pause. A call with more than one attempt left waits for such
+ * workers for at most this long in total. By default, a read-only server asks for a pause of up to
+ * 1.5 s.
  */
 const SHORT_PAUSED_WAIT_MS = 1_600;
 /**

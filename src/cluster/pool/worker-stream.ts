@@ -106,8 +106,8 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   #reportIfCallEnded({ attempt }: WinningStream<T>): void {
     const isEnded = this.#hasCallEnded && (this.#abandonSignal.aborted || attempt.call?.isEnded === true);
-    // Report nothing once this stream is over. If its reader has already received a failure, a
-    // resumed stream may be running its next call with the same watcher.
+    // Do not notify the watcher once this stream is over. A stream with `resume` shares one watcher
+    // among its calls, and may already have started the next call.
     if (isEnded && this.#pendingReads === 0 && !this.#isStreamOver) this.#watcher.onCallEnded();
   }
 
@@ -282,7 +282,8 @@ class StreamSender<T> implements Sender<OpenedStream<T>> {
     const { worker, owner } = attempt;
     const { method, context } = owner.route;
     // Before the model gateway repeats a request, check that the worker is alive. Workers often die
-    // together, and the request must not waste its few runs on connections that are already dead.
+    // together, and the request must not waste its few attempts on connections that are already
+    // dead.
     if (owner.policy.rules.isRelayed && owner.policy.runs > 1)
       await context.connections.expectAlive(worker, this.signal);
     const openStream: WorkerTarget['stream'] = (sent, value) =>

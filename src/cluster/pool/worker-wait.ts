@@ -28,8 +28,9 @@ export class WorkerWait {
   #stuckSince: number | undefined;
   #lastFailure: Failure | undefined;
   /**
-   * If this is a follow-up call, the wait of the same handler's first call. If this call's caller
-   * gives up, the queue learns that this earlier wait was too long.
+   * Set if the handler that makes this call has already had a call in a queue. This is the wait of
+   * that handler's first call. If the caller now gives up, the queue learns that this earlier wait
+   * was too long.
    */
   #firstWait: Wait | undefined;
   /** The call's last wait in a queue. */
@@ -55,8 +56,8 @@ export class WorkerWait {
   }
 
   /**
-   * If the last attempt was refused because its worker does not own the call's key, the worker that
-   * this caller currently believes to be the owner. Otherwise undefined.
+   * Set when a worker has refused the last attempt because it does not own the call's key. The
+   * value is the worker that this caller currently believes to be the owner.
    */
   get #refusingOwner(): Worker | undefined {
     return this.#lastFailure?.error.metadata[KEY_HASH_KEY] !== undefined && this.#route.address?.kind === 'owner'
@@ -96,10 +97,10 @@ export class WorkerWait {
     const { clock } = context.runtime;
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
     const { priority = 0, tenant = '' } = options;
-    // A call that comes back from a worker normally skips ahead and is exempt from shedding. A
-    // model gateway request that was refused as incompatible before it ever queued still counts as
-    // new: a server that refuses requests is always free, so it would let requests bypass the
-    // queue.
+    // A call that comes back from a worker normally skips ahead in the queue, and is never shed.
+    // The exception is a model gateway request that a server has refused as incompatible before the
+    // request ever queued. A server that refuses requests is always free, so any request could
+    // bypass the queue by going there first.
     const isNewCall =
       this.#lastFailure === undefined ||
       (policy.rules.isRelayed && this.#lastFailure.kind === 'incompatible' && !this.#pastWait);
@@ -301,9 +302,9 @@ export class WorkerWait {
     // does not explain the failure.
     if (!this.hasBusyWorker)
       return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
-    // Report the last attempt's error, unless that worker was full, lacked the method or could not
-    // decode the request. In those cases the call failed because it timed out waiting for a busy
-    // worker.
+    // Usually, report the last attempt's error. But if that worker was full, lacked the method or
+    // could not decode the request, its error is not the real cause. The call then failed because
+    // it timed out waiting for a busy worker.
     if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
     const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
     const busySubject = route.target === undefined ? 'all workers were' : `${route.target.label} was`;

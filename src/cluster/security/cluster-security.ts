@@ -135,13 +135,13 @@ export class ClusterSecurity {
     const memberIds = this.#broadcast.requireConfirmation();
     let change = await this.#expelOnce(nodeId, reason);
     const storedExpulsion = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
-    // If the node is no longer expelled now, a peer held a readmission with a higher version, which
-    // an attacker may have planted in advance. This node has learned that version, so a second
-    // expulsion can exceed it.
+    // The expulsion can be overruled by a readmission with a higher version, which an attacker may
+    // have planted at a peer in advance. This node has now learned that version, so expel the node
+    // again with an even higher one.
     if (!storedExpulsion?.isExpelled && !storedExpulsion?.isConfirmed) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedError(nodeId);
-    // Include nodes that have left in the meantime, because the expelled node can forge leave
-    // messages.
+    // Report every node that has not accepted the expulsion, even one that seems to have left in
+    // the meantime. The expelled node may have forged its leave message.
     const unconfirmedIds = memberIds.filter((other) => this.#broadcast.isUnconfirmed(other));
     return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmedIds])].sort() };
   }
@@ -201,8 +201,8 @@ export class ClusterSecurity {
   #expelOnce(nodeId: string, reason: string): Promise<SecurityChange> {
     const { trust } = this.#options;
     const isNewlyExpelled = !trust.isExpelled(nodeId);
-    // Only confirmed expulsions count towards the limit. If those that a single other node has
-    // decided counted too, a malicious member could fill the list and prevent its own expulsion.
+    // Count only confirmed expulsions towards the limit. A single malicious member can create
+    // unconfirmed ones, and could otherwise fill the list to prevent its own expulsion.
     if (
       isNewlyExpelled &&
       trust.expulsions.filter(({ isExpelled, isConfirmed }) => isExpelled && isConfirmed).length >= MAX_EXPELLED

@@ -56,9 +56,9 @@ export class ExpulsionLimit {
   /** The unconfirmed expulsions that were accepted, and that count against the hourly limit. */
   #countedExpulsions: readonly CountedExpulsion[] = [];
   /**
-   * The versions of the expulsions that were rejected because of the limit, by node id. They are
-   * not accepted in the next hour either from a peer that merely passes them on. Otherwise the lies
-   * of a malicious member would keep spreading after it is gone.
+   * The versions of the expulsions that were rejected because of the hourly limit, by node id. When
+   * the limit resets, such an expulsion is still rejected if a peer merely passes it on. Otherwise
+   * the lies of a malicious member would keep spreading after it is gone.
    */
   readonly #rejectedVersions = new Map<string, number>();
 
@@ -72,8 +72,8 @@ export class ExpulsionLimit {
    */
   filter(reported: readonly Expulsion[], context: ExpulsionReportContext): FilteredExpulsions {
     const { from, known } = context;
-    // Forget the confirmations of expelled nodes. Otherwise any member that turns malicious later
-    // would already have the second confirmation that it needs.
+    // Forget the confirmations that expelled nodes have given. Two confirmations make an expulsion
+    // valid, so a single malicious member could otherwise combine its own with such a leftover.
     for (const { nodeId, isExpelled } of known) if (isExpelled) this.#confirmations.delete(nodeId);
     this.#recordReport(from, reported);
     const knownByNodeId = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
@@ -110,9 +110,9 @@ export class ExpulsionLimit {
   }
 
   /**
-   * Revokes the expulsions that a new node has accepted from a peer that turns out to be expelled
-   * itself, according to the first message of the peer `from`. Returns the nodes that are no longer
-   * expelled. Call this before {@link filter}.
+   * A newly started node may have accepted expulsions from a peer that was itself expelled. If the
+   * first message of the peer `from` reveals that, this method revokes those expulsions. Returns
+   * the nodes that are no longer expelled. Call this before {@link filter}.
    */
   revokeFromExpelledPeer(reported: readonly Expulsion[], from: string): readonly string[] {
     if (!this.#isNewNode || this.#firstReports.has(from)) return [];
@@ -145,10 +145,10 @@ export class ExpulsionLimit {
    * Whether the local node, or two peers, confirm this expulsion or readmission. If the local node
    * holds the opposite decision, only confirmations with a newer version count.
    */
-  #isConfirmed({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
-    const isAlreadyKnown = held?.isExpelled === isExpelled;
-    if (isAlreadyKnown && held.isConfirmed) return true;
-    const minVersion = held === undefined || isAlreadyKnown ? 0 : held.version + 1;
+  #isConfirmed({ nodeId, isExpelled }: Expulsion, knownDecision: Expulsion | undefined): boolean {
+    const isAlreadyKnown = knownDecision?.isExpelled === isExpelled;
+    if (isAlreadyKnown && knownDecision.isConfirmed) return true;
+    const minVersion = knownDecision === undefined || isAlreadyKnown ? 0 : knownDecision.version + 1;
     const isSameDecision = (other: Expulsion): boolean =>
       other.nodeId === nodeId && other.isExpelled === isExpelled && other.version >= minVersion;
     return (

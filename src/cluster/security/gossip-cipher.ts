@@ -165,8 +165,9 @@ export class GossipCipher {
       // only one key derivation.
       if (isKnownSession) rememberSession(installed.sessions, name, session);
     }
-    // Skip the replay check for a notice, which reports a forged counter. The counter of the
-    // notice's own sender may have been forged too, and replaying a notice has no effect.
+    // A notice tells this node that an attacker may have forged its counter. Skip the replay check
+    // for notices: the attacker may have forged the sender's counter too, and the notice would then
+    // look like a replay. Skipping is safe, because a replayed notice has no effect.
     const isReplayNotice = bytes[0] === REPLAY_NOTICE_MARKER;
     if (!isReplayNotice && !session.window.isFresh(packetCounter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);

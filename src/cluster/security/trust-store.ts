@@ -126,8 +126,9 @@ export class TrustStore {
   }
 
   /**
-   * How many new keys since the last expulsion or readmission were created for a different set of
-   * expelled nodes than this node has. That happens while nodes disagree on who is expelled.
+   * Each gossip key is created for a set of expelled nodes. This counts the new keys whose set
+   * differed from this node's set, since the last expulsion or readmission. Such keys occur while
+   * nodes disagree on who is expelled.
    */
   get unsuccessfulRotations(): number {
     return this.#unsuccessfulRotations;
@@ -153,9 +154,9 @@ export class TrustStore {
   }
 
   /**
-   * Returns the keys and expulsions to send in a request. The peer's own list is not known yet, so
-   * this leaves out the expulsions that a new node has from its only peer so far, which may be
-   * expelled itself.
+   * Returns the keys and expulsions to send in a request. A newly started node may have heard from
+   * only one peer so far, and that peer may itself be expelled. The expulsions from that peer are
+   * left out until a second peer has sent its list.
    */
   snapshotForCall(): KeysAndExpulsions {
     return { ...this.snapshot(), expulsions: this.#expulsionsWithout(this.#expulsionLimit.unconfirmed) };
@@ -317,9 +318,11 @@ export class TrustStore {
   }
 
   /**
-   * The highest key generation or expulsion version that is accepted. It grows with the clock, so a
-   * higher value can always follow. A limit relative to this node's own counters would let a
-   * malicious member raise them step by step, until no other node accepts them.
+   * The highest key generation or expulsion version that is accepted. The limit is the wall clock
+   * time, so it keeps growing and always leaves room for a higher value.
+   *
+   * A limit relative to this node's own counters would be unsafe. A malicious member could raise
+   * those counters step by step, until no other node accepts them.
    */
   get #maxPlausibleCounter(): number {
     return this.#options.clock.wallNow();

@@ -161,7 +161,8 @@ export class ClusterView {
     if (!isExpelled) return void expelled.delete(nodeId);
     expelled.add(nodeId);
     const member = table.get(nodeId);
-    // The partition detector may still expect a failed node that the table has already forgotten.
+    // The member table may have forgotten a failed node while the partition detector still waits
+    // for it to come back. Tell the detector that it will not.
     if (member === undefined) return this.#stopExpecting(nodeId, now);
     if (member.state === 'left') return;
     const wasActive = isActive(member.state);

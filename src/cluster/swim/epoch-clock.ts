@@ -70,16 +70,18 @@ export class EpochClock {
   }
 
   /**
-   * Whether `epoch` is plausible for a node whose stored epoch is `known`. An epoch may be up to a
-   * day ahead of the clock. It may also slightly exceed a stored epoch near that limit, so that a
-   * node can refute a false claim at the limit. These extra steps do not accumulate, because many
-   * small forged steps could otherwise reach any epoch.
+   * Whether `epoch` is plausible for a node whose stored epoch is `knownEpoch`. An epoch may be up
+   * to a day ahead of the clock.
+   *
+   * An attacker may forge an epoch right at that limit, and the real node needs a higher one to
+   * refute it. So an epoch may also exceed `knownEpoch` by up to a minute. The total is capped at a
+   * day and a minute, because many small forged steps could otherwise reach any epoch.
    */
-  isPossible(epoch: number, known = 0): boolean {
+  isPossible(epoch: number, knownEpoch = 0): boolean {
     // This case covers nearly every datagram, so it is handled without reading the clock.
-    if (epoch <= known) return true;
+    if (epoch <= knownEpoch) return true;
     const maxPossibleEpoch = this.present + MAX_AHEAD_MS;
-    return epoch <= Math.max(maxPossibleEpoch, Math.min(known, maxPossibleEpoch) + MAX_STEP_MS);
+    return epoch <= Math.max(maxPossibleEpoch, Math.min(knownEpoch, maxPossibleEpoch) + MAX_STEP_MS);
   }
 }
 

@@ -85,10 +85,11 @@ export type JoinReply =
       /** The seed's own record. */
       readonly sender: MemberRecord;
       /**
-       * Defined if the seed cannot accept the joining node's version as it is. Usually this is an
-       * epoch that the cluster has already seen for the node id, and the joining node must exceed
-       * it unless the epoch is its own. If the joining node's epoch was too far in the future, this
-       * is a lower epoch to restart from.
+       * Defined if the joining node may have to change its epoch. There are two cases:
+       * - Usually, the cluster has already seen this epoch for the node id. The joining node must
+       *   move to a higher one, unless it has announced this epoch itself.
+       * - If the joining node's epoch was too far in the future, this is a lower epoch to restart
+       *   from.
        */
       readonly epochFloor: number | undefined;
       /** The members that the seed knows, or a sample of them in a large cluster. */

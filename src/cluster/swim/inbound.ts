@@ -99,17 +99,19 @@ export class Inbound {
 
   /**
    * Handles a datagram whose sender uses the local node's id. The datagram is dropped, but it may
-   * cause a name conflict to be reported. It never proves that the duplicate node is alive, because
-   * any holder of the gossip key could then stop the local node with a forged ack. That proof
-   * requires a certificate and the reliable transport.
+   * cause a name conflict to be reported.
+   *
+   * A datagram never counts as proof that the duplicate node is alive. Such proof can stop the
+   * local node, and any holder of the gossip key could forge it. So the proof requires a
+   * certificate and the reliable transport.
    */
   #handleDuplicateNode({ parts }: Datagram, from: string, now: number): undefined {
     const { self } = this.#context;
     const { nameGuard } = this.#dependencies;
     const announcement = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
-    // If an older instance pings the current epoch, it must have learned of the current instance.
-    // So the datagram is not a delayed one from before a restart, but comes from a second running
-    // process. That process is about to give up the node id.
+    // A datagram from an older instance of this node could be a delayed one from before the
+    // restart. But if it pings the current epoch, it was sent after the restart, so a second
+    // process is still running. That process is about to give up the node id.
     const isPingForLocalNode = parts.some(
       (part) => part.kind === 'ping' && part.targetId === self.nodeId && part.targetEpoch === self.epoch,
     );

@@ -54,9 +54,10 @@ export class Join {
       });
     if (storedMember === undefined || !isActive(storedMember.state) || storedMember.address === request.self.address)
       return this.#acceptJoin(request, token, now);
-    // An equal epoch means that the stored member is the joining node itself. A malicious member
-    // may have announced it with another spelling of its address. Pinging that address would reach
-    // the joining node, and report a false conflict.
+    // If the epochs are equal, the stored member is the joining node itself, so accept the join
+    // without a ping. The addresses can still differ, because a malicious member may have announced
+    // another spelling of the same address. A ping would then reach the joining node, and report a
+    // false conflict.
     if (storedMember.epoch === request.self.epoch) return this.#acceptJoin(request, token, now);
     const nameOwner = { ...storedMember };
     nameGuard.ask(storedMember, (hasResponded) => {
@@ -164,9 +165,9 @@ export class Join {
   #epochFloor(joining: MemberRecord, stored: Member | undefined): number | undefined {
     const { epochs } = this.#context;
     if (!epochs.isPossible(joining.epoch, stored?.epoch)) return Math.max(stored?.epoch ?? 0, epochs.present);
-    // The same epoch is stored with another address, and a higher epoch is needed to replace the
-    // address. If two processes really did start in the same millisecond, the higher epoch also
-    // makes the other process give up the node id.
+    // The cluster has stored this epoch with another address. Only a higher epoch replaces an
+    // address, so make the joining node raise its epoch. If two processes really did start in the
+    // same millisecond, the higher epoch also makes the other process give up the node id.
     if (stored?.epoch === joining.epoch && stored.address !== joining.address && isActive(stored.state))
       return stored.epoch;
     // A request with the stored epoch but a lower incarnation may come from another instance, or

@@ -54,9 +54,9 @@ export class NameGuard {
     if (duplicateChecks.some((check) => check.epoch === epoch)) return;
     if (duplicateChecks.length >= MAX_DUPLICATE_CHECKS) return this.#context.drop('overloaded', gossipAddress);
     const decide = (hasResponded: boolean): void => {
-      // Keep running if the local epoch has reached the claimed one, which other false claims can
-      // cause during the check. The response may then have come from the local node itself, if the
-      // claimed address leads to it.
+      // Keep running if the duplicate did not respond, or if its epoch is no longer higher than the
+      // local one. Other false claims can raise the local epoch during the check. If the claimed
+      // address leads to the local node, the response may then be the local node's own.
       if (!hasResponded || self.epoch >= epoch) return onDuplicateGone();
       this.#reportConflict({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();
@@ -65,9 +65,9 @@ export class NameGuard {
   }
 
   /**
-   * Ends all pending checks of duplicates of the local node, as if the duplicates had not
-   * responded. Call this method before lowering the local epoch, because afterwards the local node
-   * could mistake its own response to a ping for that of a duplicate.
+   * Ends all pending checks that {@link checkDuplicate} has started, as if the duplicates had not
+   * responded. Call this method before lowering the local epoch. With a lower epoch, the local node
+   * could respond to its own ping and mistake itself for a duplicate.
    */
   cancelDuplicateChecks(): void {
     for (const [sequence, { nodeId }] of this.#pendingChecks)
@@ -75,8 +75,8 @@ export class NameGuard {
   }
 
   /**
-   * Reports that a process at `duplicateAddress` was refused because this live member has its node
-   * id, and notifies the member too.
+   * Reports a name conflict: a process at `duplicateAddress` tried to join with the node id of the
+   * given live member, and was refused. That member is notified too.
    */
   reportRefusedJoin({ nodeId, address, gossipAddress }: Member, duplicateAddress: string): void {
     this.#reportConflict({ nodeId, ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });

@@ -35,9 +35,9 @@ export class PartitionReport {
   }
 
   /**
-   * Marks the failed nodes that are still expected as having left. This takes effect on the local
-   * node immediately, and on the other reachable nodes when gossip reaches them. A node that is
-   * alive after all refutes the update and comes back.
+   * Gives up on the failed nodes that are still expected to come back, and changes their state to
+   * `left`. This takes effect on the local node immediately, and on the other reachable nodes when
+   * gossip reaches them. A node that is alive after all refutes the update and comes back.
    */
   forgetMissingNodes(now: number): void {
     const { partition, table } = this.#context;

@@ -53,10 +53,10 @@ export class Prober {
   }
 
   /**
-   * Starts a probe of a member. If `isFull` is true, the indirect pings are sent together with the
-   * direct ping, instead of after its timeout.
+   * Starts a probe of a member. Normally the indirect pings are sent only after the direct ping has
+   * timed out. If `startsIndirect` is true, they are sent together with the direct ping.
    */
-  begin(member: Member, now: number, isFull = false): void {
+  begin(member: Member, now: number, startsIndirect = false): void {
     const { timers, counters } = this.#context;
     const sequence = this.#context.nextSequence();
     const { nodeId, epoch } = member;
@@ -65,12 +65,12 @@ export class Prober {
     counters.probesSent += 1;
     this.#ping(member, sequence);
     const directTimeoutMs = this.directTimeoutMs;
-    if (isFull) this.#startIndirectProbe(sequence, probe);
+    if (startsIndirect) this.#startIndirectProbe(sequence, probe);
     else timers.set('probeDirect', sequence, directTimeoutMs);
     timers.set(
       'probeVerdict',
       sequence,
-      isFull ? this.#indirectTimeoutMs(0) : directTimeoutMs + this.#indirectTimeoutMs(directTimeoutMs),
+      startsIndirect ? this.#indirectTimeoutMs(0) : directTimeoutMs + this.#indirectTimeoutMs(directTimeoutMs),
     );
   }
 
@@ -161,12 +161,13 @@ export class Prober {
   }
 
   /**
-   * Returns how much a failed probe adds to the local health score. A relay that sent no nack
-   * suggests that the local node's own network is faulty, so each such relay adds one point.
+   * Returns how much a failed probe adds to the local health score, in which higher is worse. A
+   * relay that cannot reach the target should respond with a nack. A missing nack suggests that the
+   * local node's own network is faulty, so each one adds a point.
    *
-   * If other datagrams have arrived since the probe began, a relay counts only if it has sent one
-   * of them. After many nodes fail at once, most relays are gone too, and their silence is not the
-   * local node's fault.
+   * A relay may also be silent because it has failed, which is likely after many nodes fail at
+   * once. That is not the local node's fault. So if any datagram has arrived since the probe began,
+   * a missing nack counts only if the local node has heard from that relay in the same time.
    */
   #healthPenalty(probe: Probe): number {
     const { lastHeardMs, table, without } = this.#context;
@@ -411,8 +412,9 @@ export class ProbeList {
     const displacedId = this.#roundNodeIds[insertIndex];
     this.#roundNodeIds[insertIndex] = nodeId;
     if (displacedId !== undefined) this.#roundNodeIds.push(displacedId);
-    // Forged nodes can be added and forgotten much faster than a round ends. Start a new round if
-    // their stale entries have made the list too long.
+    // A forgotten member stays in the list until the round ends. Forged nodes can be added and
+    // forgotten much faster than that. Start a new round if such stale entries have made the list
+    // too long.
     if (this.#roundNodeIds.length > 2 * this.#table.size + MAX_STALE_ENTRIES) this.#beginRound();
   }
 

@@ -409,9 +409,9 @@ function longestSuspicionMs(settings: SwimSettings): number {
 }
 
 /**
- * Returns the minimum time for which a departed node must be remembered. After this time, a node
- * that missed the leave message has detected the absence itself and told the others, so it no
- * longer reports the departed node as alive.
+ * Returns the minimum time for which a departed node must be remembered. A peer that missed the
+ * leave message still reports that node as alive, and could bring it back if it were forgotten.
+ * After this time, such a peer has detected the absence itself and told the others.
  */
 function minRetentionMs(settings: SwimSettings): number {
   return baseSuspicionMs(settings) * settings.suspicionMaxMult + settings.syncIntervalMs;

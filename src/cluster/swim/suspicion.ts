@@ -73,8 +73,8 @@ export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: numbe
 
 /**
  * Returns how many other nodes must confirm a suspicion before its minimum duration applies. The
- * number is 2, or 0 if the cluster has fewer than two nodes in addition to the accuser and the
- * suspect.
+ * number is 2. In a cluster of fewer than four nodes it is 0, because the accuser and the suspect
+ * cannot confirm, which leaves too few nodes.
  */
 export function confirmationsNeeded(clusterSize: number): number {
   return clusterSize - 2 < CONFIRMATIONS_NEEDED ? 0 : CONFIRMATIONS_NEEDED;

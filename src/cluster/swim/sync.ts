@@ -46,19 +46,23 @@ export class Sync {
   tick(): void {
     this.schedule(1);
     const { table, random, phase } = this.#context;
-    // In the `watching` phase the local node receives no gossip. So it also polls departed nodes,
-    // in case they have restarted or their leave message was forged.
+    // A node that has left but still follows the cluster (the `watching` phase) receives no gossip.
+    // So it also polls departed nodes, in case they have restarted or their leave message was
+    // forged.
     const departedMembers =
       phase === 'watching' && random.next() < DEPARTED_POLL_FRACTION ? table.sampleDown(1, random, hasAddress) : [];
     for (const partner of [...table.sampleActive(1, random), ...departedMembers])
       this.#context.requestSync(partner, 'antiEntropy');
   }
 
-  /** Schedules the next periodic sync after the fraction `share` of the sync interval. */
-  schedule(share: number): void {
+  /**
+   * Schedules the next periodic sync. The delay is the sync interval multiplied by
+   * `intervalFraction`.
+   */
+  schedule(intervalFraction: number): void {
     const { timers, settings, clusterSize, phase } = this.#context;
     const intervalMs = phase === 'watching' ? WATCH_INTERVAL_MS : settings.syncIntervalMs;
-    if (intervalMs > 0) timers.set('sync', 0, intervalMs * syncIntervalScale(clusterSize) * share);
+    if (intervalMs > 0) timers.set('sync', 0, intervalMs * syncIntervalScale(clusterSize) * intervalFraction);
   }
 
   createRequest(): SyncRequest {
@@ -107,7 +111,8 @@ export class Sync {
     // Do not ask for more if the cluster is full. The local node would drop the new members, and
     // would therefore receive the same records forever.
     if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#repeatSync(sender);
-    // In the `watching` phase the local view may be stale, so no records are sent.
+    // In the `watching` phase the local node has left the cluster, and its view may be stale. So it
+    // sends no records.
     if (phase === 'watching') return undefined;
     const requestedMembers = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (requestedMembers.length === 0 && compareVersions(self, previousVersion) === 0) return undefined;
@@ -214,18 +219,20 @@ export function fitRecords(members: readonly Member[]): {
 }
 
 /**
- * Whether to send a member's record to a peer that does not know the member. A member that has
- * failed or left is sent only by nodes that knew it while it was active, and only for a minute.
- * Otherwise nodes that had forgotten the member would keep relearning it from each other.
+ * Whether to send a member's record to a peer that does not know the member. An active member is
+ * always sent. A member that has failed or left is sent only for a minute, and only if the local
+ * node knew it while it was active. Otherwise nodes would keep relearning a forgotten member from
+ * each other.
  */
 export function isWorthSending(member: Member, now: number): boolean {
   return isActive(member.state) || (member.isAnnounced && now - member.stateSinceMs < RECENT_DEPARTURE_MS);
 }
 
 /**
- * Whether the peer's digest entry shows that the local node needs the peer's record. That is the
- * case if the entry is newer, or if the local node knows the entry's version only from an update
- * without addresses and tags, such as a suspicion.
+ * Whether the local node needs the peer's record of a member, judging by the peer's digest entry.
+ * It does if the entry is newer than the stored record. It also does if the versions are equal, but
+ * the stored addresses and tags belong to an older version. That happens after a suspicion, for
+ * example, which carries neither.
  */
 function isBehind(stored: Member, entry: DigestEntry): boolean {
   return (

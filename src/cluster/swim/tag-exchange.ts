@@ -116,9 +116,9 @@ export class TagExchange {
   }
 
   /**
-   * Removes the entries whose tags are no longer needed, and returns those that are due for a
-   * fetch. Members that have contacted the local node come first, because forged nodes could
-   * otherwise occupy all the concurrent fetches.
+   * Returns the missing tags that are due for a fetch, and forgets those that are no longer needed.
+   * The tags of members that have contacted the local node come first. Otherwise forged nodes could
+   * occupy all the concurrent fetches.
    */
   #entriesDueForFetch(now: number): readonly MissingTags[] {
     const contactedEntries: MissingTags[] = [];

@@ -44,8 +44,9 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
 }
 
 /**
- * Returns the paths of definitions that no longer exist, but whose lock file is still there. Only
- * paths that match the inputs, or that share a folder with one of the `found` definitions, count.
+ * Returns the paths of definitions that no longer exist, but whose lock file is still there. A path
+ * is included only if it matches the inputs, or is in the same folder as one of the `found`
+ * definitions.
  */
 export function findVanished(inputs: readonly string[], cwd: string, found: readonly string[]): readonly string[] {
   const folders = new Set(found.map((path) => dirname(path)));

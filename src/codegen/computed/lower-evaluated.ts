@@ -30,9 +30,10 @@ export interface EvaluatedType {
 }
 
 /**
- * Converts a type that the compiler has evaluated to the generator's model. A type that occurs at
- * several property paths is lowered separately for each path, because the lock file may record a
- * different order for each. Only the types within one recursive cycle are shared.
+ * Converts a type that the compiler has evaluated to the generator's model. If several properties
+ * have the same type, that type is converted separately for each of them, because the lock file may
+ * record a different wire order for each. The exception is a recursive type, whose models are
+ * reused within its cycle.
  */
 export function lowerEvaluated(lowering: TypeLowering, evaluated: EvaluatedType, site: Site): TypeModel | undefined {
   lowering.requireUntypedCodec();
@@ -49,8 +50,9 @@ interface LoweringPosition {
   readonly place: TypePlace;
   readonly path: readonly PathStep[];
   /**
-   * Set inside a recursive type: the node at which the cycle was entered, and the models of the
-   * cycle's types by their rank in the graph.
+   * Set inside a recursive type. `entry` is the node at which the cycle was entered. `types` holds
+   * the models of the types in the cycle, keyed by `TypeGraph.rankOf`, which is the same for equal
+   * types.
    */
   readonly cycle?: { readonly entry: TypeNode; readonly types: Map<number, RecursiveType> };
 }
@@ -59,8 +61,9 @@ interface RecursiveType {
   isRead: boolean;
   target?: TypeModel | undefined;
   /**
-   * The placeholder shape for a type that contains itself without an object in between. It is
-   * needed because only shapes can be recursive.
+   * Stands in for a type that contains itself with no object in between, such as `type A = A[]`.
+   * The model allows recursion only through a `Shape`, which has its own write and read functions,
+   * so the placeholder is one.
    */
   placeholder?: Extract<TypeModel, { kind: 'shape' }>;
 }
@@ -292,7 +295,8 @@ function withoutNullish(type: TypeModel): TypeModel {
 }
 
 /**
- * The suffixes for naming the inline parts of each kind of type. Parts of other kinds are numbered.
+ * An unnamed type inside a collection is named after its container plus one of these suffixes, such
+ * as `Item` for the items of a list. Kinds that are not listed here use a number as the suffix.
  */
 const PART_NAME_SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> = {
   list: ['Item'],

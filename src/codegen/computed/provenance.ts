@@ -4,8 +4,8 @@ import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from '.
 import { type PropertyNode, presentPart, type TypeNode } from './type-graph.ts';
 
 /**
- * One step of a path into a computed type: a property, with the names of all properties of its
- * object.
+ * One step of a property path in a computed type, such as `price` in `Product.price`. `siblings`
+ * holds the names of all properties of the same object.
  */
 export interface PathStep {
   readonly property: PropertyNode;
@@ -87,9 +87,9 @@ export class Provenance {
   }
 
   /**
-   * Whether a mapped type among the sources assigns this scalar type to its properties. If so, a
-   * property's type may only look the same as in its declaration, and the declared limits may not
-   * apply.
+   * Whether a mapped type in the sources may have replaced a property's type with this scalar type.
+   * For example, `{ [K in keyof T]: string }` makes every property a `string`. A property that was
+   * declared as `string` then looks unchanged, but its declared limits may no longer apply.
    */
   mayReplace(node: TypeNode): boolean {
     const presentNode = presentPart(node);
@@ -100,9 +100,9 @@ export class Provenance {
   }
 
   /**
-   * Chooses the candidate enums that these numbers come from. Candidates that contain all the
-   * numbers are preferred, because a default or an options object, such as `{ length: 2 }`, can
-   * match some of them by accident.
+   * Returns the enums among `candidates` that these numbers come from. Enums that contain all the
+   * numbers are preferred. A candidate that has only some of them may be an accidental match, such
+   * as a default value or the options object `{ length: 2 }`.
    */
   #enumsOf(numbers: readonly number[], candidates: readonly EnumModel[]): readonly EnumModel[] {
     const valuesOf = ({ members }: EnumModel): readonly number[] => [...members.values()];
@@ -124,15 +124,17 @@ export class Provenance {
     const origins = path.map((step) => this.#originsOf(step));
     const ownOrigins = origins.at(-1) ?? [];
     const hasNoShapes = flattenType(type).every(({ kind }) => kind !== 'shape');
-    // If no source property has this name, as after a rename, a non-object value may come from any
-    // source.
+    // The value contains no objects, and no source property has its name, perhaps because it was
+    // renamed. It may then come from any source, so the limits and enums of all sources are
+    // returned.
     if (hasNoShapes && ownOrigins.length === 0) return this.#allLimitsAndEnums;
     const enclosingSources = this.#followReferences(
       [this.#rootSummary, ...origins.flat().map(({ value }) => value)],
       false,
     );
-    // If a non-object value was declared with an object type, it was extracted from that object. So
-    // the object's properties count as sources too.
+    // A property may be declared with an object type, although its computed type contains no
+    // objects. The value was then extracted from that object, so the object's properties count as
+    // sources too.
     const unwrappedSummaries = ownOrigins
       .filter(({ node }) => hasNoShapes && node.type === 'TSPropertySignature')
       .map(({ value }) => value);

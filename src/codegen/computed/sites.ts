@@ -5,16 +5,18 @@ import type { TypeAt } from '../lower/lower-type.ts';
 import { isProperty, nodesAround, propertyNameOf } from './find-declaration.ts';
 
 /**
- * A site is a type expression that the compiler can be asked to evaluate, which requires that no
- * type parameters are in scope. `outer` is the site whose lowering led to this one.
+ * A site is a type expression in the source code that the compiler can be asked to evaluate. An
+ * expression that has type parameters in scope cannot be a site. `outer` is the site that the
+ * generator was processing when it reached this one.
  */
 export interface Site extends TypeAt {
   readonly outer: Site | undefined;
 }
 
 /**
- * Returns the sites to ask the compiler about after a refusal, the smallest first: the refused site
- * itself, and the enclosing sites that derive one type from another.
+ * Returns the type expressions to ask the compiler about after the generator has refused `start`.
+ * The refused expression comes first. It is followed, from the inside out, by the enclosing
+ * expressions that derive one type from another.
  */
 export function candidatesFrom(start: Site): readonly Site[] {
   const sites = siteChainFrom(start).filter(
@@ -81,9 +83,11 @@ function isDerived(site: Site): boolean {
 }
 
 /**
- * Whether a site is only an operand of the enclosing site, which should be evaluated instead.
- * `typeof schema` is not a data type by itself. For the operand of `keyof`, the model of an object
- * cannot tell the key `200` from `'200'`.
+ * Whether a site is only an operand, so that the compiler should evaluate the enclosing site
+ * instead. There are two cases:
+ * - `typeof schema`, as in `z.infer<typeof schema>`, is not a data type by itself.
+ * - `T` in `keyof T` would lose information, because the generator's model of an object cannot tell
+ *   the key `200` from `'200'`.
  */
 function isOperand(site: Site, outer: Site | undefined): boolean {
   if (outer === undefined || !isDerived(outer) || outer.place.scope !== site.place.scope) return false;

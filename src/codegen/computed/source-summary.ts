@@ -130,8 +130,8 @@ export class SourceSummarizer {
     const path = namePath(node) as readonly [string, ...string[]];
     summary.uses.push({ start: node.start, end: node.end, first: path[0], isInFunction });
     const isCalled = parent.type === 'CallExpression' && parent.callee === node;
-    // Inside a function, an undotted name may be a destructured property, so it counts as a lookup
-    // too.
+    // Record the properties that this name looks up, such as `email` in `user.email`. Inside a
+    // function, a plain `email` may be a destructured property, so it is recorded too.
     if (!isCalled) summary.lookups.push(...path.slice(isInFunction && path.length === 1 ? 0 : 1));
     const meaning = parent.type === 'TSTypeReference' || parent.type === 'TSInterfaceHeritage' ? 'type' : 'value';
     this.#followResolution(this.#files.resolve(summary.scope, { path, meaning }), summary);
@@ -200,8 +200,9 @@ function isDeclaredName(node: Node, parent: Node): boolean {
 }
 
 /**
- * Returns the scalar keywords in the value type of a mapped type. For a conditional type, only the
- * final `else` branch counts.
+ * Returns the types `string`, `number` and `bigint` that a mapped type gives to its properties,
+ * such as `string` for `{ [K in keyof T]: string }`. `node` is the type after the colon. In a
+ * conditional type, only the last false branch counts.
  */
 function fixedScalarsOf(node: TSType): readonly string[] {
   if (node.type === 'TSConditionalType') return fixedScalarsOf(node.falseType);

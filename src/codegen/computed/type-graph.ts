@@ -38,8 +38,10 @@ export interface PropertyNode {
   /** The declaration that the compiler traces the property to. */
   readonly declared: DeclaredProperty | undefined;
   /**
-   * How much of that declaration still applies to the property: its whole type apart from `null`
-   * and `undefined`, only its doc tags, or nothing.
+   * How much of the declaration in `declared` still applies to the property:
+   * - `type`: its whole type, apart from `null` and `undefined`.
+   * - `tags`: only its doc tags.
+   * - `nothing`: neither its type nor its doc tags.
    */
   readonly preserved: 'type' | 'tags' | 'nothing';
 }

@@ -67,8 +67,8 @@ export class UnresolvedNames {
     if (error !== undefined) return toRefusal(file, error);
     if (specifier === undefined || this.#isResolved(file, use)) return undefined;
     const isGenerated = this.#compilers.isGenerated(file.source.path, specifier);
-    // Generated code may not exist yet. Using it in a callback, such as a column's default, is
-    // allowed.
+    // The import points to generated code, which may not exist yet. That is allowed if the name is
+    // used inside a function, such as the callback that computes a database column's default.
     if (isGenerated && use.isInFunction) return undefined;
     const message = `TypeScript cannot resolve '${use.first}' from '${specifier}', which a computed type needs`;
     return { at: rangeOf(file, use), message, hint: isGenerated ? GENERATED_HINT : UNRESOLVED_HINT };

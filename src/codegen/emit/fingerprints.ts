@@ -53,8 +53,9 @@ export class Fingerprints {
       references.push(this.#namedTypeOf(name));
       return '0';
     });
-    // Print the type twice, with every reference as `0` and as `1`. The texts differ exactly at the
-    // references, whatever characters the names and literals contain.
+    // To find where the text refers to other types, print it twice: with each reference as `0`, and
+    // with each as `1`. The two texts differ exactly at the references, whatever characters the
+    // names and literals contain.
     const textWithZeros = Buffer.from(`\n${layoutText(zeroedLayout)}`);
     const textWithOnes = Buffer.from(`\n${layoutText(renameReferences(type, () => '1'))}`);
     const pieces: Uint8Array[] = [];

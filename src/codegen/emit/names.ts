@@ -26,12 +26,13 @@ export class ServiceNames {
   readonly folder: string;
   readonly shapes: readonly Shape[];
   /**
-   * The shapes that get functions in the codec, which excludes the parts of self-describing types.
+   * The object types and unions that get their own write and read functions in the codec. A type
+   * that occurs only inside self-describing types gets none.
    */
   readonly codecShapes: readonly Shape[];
   /**
-   * The index of each self-describing type in the codec's table. Their parts come after them in
-   * that table.
+   * The index of each self-describing type in the codec's table of such types. The types nested
+   * inside them are not in this map, and come later in that table.
    */
   readonly described: ReadonlyMap<Shape, number>;
   readonly recursive: ReadonlySet<Shape>;

@@ -200,8 +200,9 @@ function writeOptionalFields(
       if (field.reserved === undefined) file.line(`if (${local} !== undefined) ${word} |= ${2 ** bit};`);
     });
   }
-  // A presence word must be written if it or any later word has a bit set. The `MORE` flag in the
-  // word before it tells the reader that it follows.
+  // The bitmap of the optional fields that are present is split into words, and trailing words that
+  // are zero are not sent. So each word gets the `MORE` flag if any later word has a bit set. The
+  // flag tells the reader that another word follows.
   words.slice(1).forEach((_, index) => {
     const laterWordTests = words.slice(index + 1).map(({ word }) => `${word} !== 0`);
     file.line(`if (${laterWordTests.join(' || ')}) ${words[index]?.word} += ${file.runtime('MORE')};`);

@@ -39,7 +39,8 @@ export function applyLock(service: ServiceModel, orders: Orders | undefined): Lo
 }
 
 /**
- * Builds the reordered copy of a service. In its methods, `place` is `undefined` inside a type that
+ * Builds a copy of a service in the order of its lock file. The `place` parameter of this class's
+ * methods says where the lock file records the current type. It is `undefined` inside a type that
  * is not in the lock file.
  */
 class LockedModel {
@@ -128,8 +129,9 @@ class LockedModel {
   }
 
   /**
-   * Copies an alias. Each use of an alias keeps the order that the lock file has for that use. A
-   * new use takes the order of the first use that is in the lock file.
+   * Copies a type alias, with its literals and union members in the order of the lock file. The
+   * lock file records that order separately for each place where the alias is used. A newly added
+   * use has no record, so it takes the order of the first use that has one.
    */
   #reorderAlias(alias: AliasModel, place: Place | undefined): AliasModel {
     const orderPlace = this.#typePairs.hasOrder(alias, place) ? place : this.#typePairs.placeOf(alias);

@@ -49,8 +49,8 @@ function* typedPlaces(
   }
   if (error !== undefined) yield ['(error)', error];
   for (const [{ body, declaration }, ownerName] of shapes) {
-    // Skip an unnamed type whose generated name contains a position, because that name may refer to
-    // a different type after an edit.
+    // Skip an unnamed type if its generated name contains a digit. The digit may be the type's
+    // position, so the same name could refer to a different type after an edit.
     if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(ownerName))) continue;
     if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${ownerName}.${name}`, type];
     else
@@ -85,17 +85,17 @@ export function compareEnums(before: Enums, after: Enums): readonly EnumChange[]
 type NamedEnum = readonly [name: string, schema: EnumSchema];
 
 /**
- * Finds the enums that now take the place of an earlier enum: those that have taken over one of its
- * uses, and the enum of the same name. If there is none, the successor is the new enum that shares
- * the most member names with it.
+ * Finds the enums of the new version that take the place of an earlier enum. These are the enum of
+ * the same name, and any enum that is now used where the earlier one was. If there is neither, the
+ * result is the newly added enum that shares the most member names with the earlier one.
  */
 function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): readonly NamedEnum[] {
   const lostUses = old.uses.filter((use) => !after.get(name)?.uses.includes(use));
   const replacements = [...after].filter(([other, { uses }]) =>
     lostUses.some((use) => uses.includes(use) && !before.get(other)?.uses.includes(use)),
   );
-  // If the enum has lost all of its uses and has a replacement, its name may now belong to an
-  // unrelated enum.
+  // The earlier enum has been renamed or replaced if it has lost all its uses, and another enum has
+  // taken over at least one. An enum that now has its old name may then be unrelated.
   const hasMoved = replacements.length > 0 && lostUses.length === old.uses.length;
   const successors = [...replacements, ...[...after].filter(([other]) => other === name && !hasMoved)];
   if (successors.length > 0) return successors;

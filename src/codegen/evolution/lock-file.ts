@@ -26,9 +26,10 @@ export interface ServiceSchema {
 }
 
 /**
- * The orders of names that the current layouts of a service do not imply, such as the former
- * position of a removed literal. They are keyed by type or method, and then by list. See
- * `orders.ts`.
+ * What a lock file remembers about earlier versions of a service, such as the former position of a
+ * removed literal. It holds ordered lists of names, but only those that cannot be derived from the
+ * current layouts. The outer key is a type or method, and the inner key identifies one of its
+ * lists. See `orders.ts`.
  */
 export type History = ReadonlyMap<string, ReadonlyMap<string, readonly string[]>>;
 

@@ -18,7 +18,10 @@ import {
 import type { History, ServiceSchema } from './lock-file.ts';
 import { withoutReferences } from './reserved-field.ts';
 
-/** Identifies a position within a type or method, as an owner and a path inside it. */
+/**
+ * Identifies a position within a type or method. For example, the field `price` of the type `Item`
+ * has the owner `Item` and the path `.price`.
+ */
 export class Place {
   /** The name of a type, `-Name` for a removed type, `name()` for a method, or `(error)`. */
   readonly owner: string;
@@ -64,9 +67,10 @@ export const ERROR_PLACE: Place = new Place('(error)');
 const COLLECTION_KINDS: ReadonlySet<string> = new Set(['list', 'set', 'map', 'record', 'tuple']);
 
 /**
- * The kinds of list that a place can have, with the oldest name first. `optional` holds whole
- * fields and not just names, because a reader needs the type of a removed field to skip it. `types`
- * holds the object types that have been used at the place, and has the latest first.
+ * The kinds of ordered list that are recorded for a place. A list holds names, the oldest first,
+ * with two exceptions:
+ * - `optional` holds whole fields, because a reader needs the type of a removed field to skip it.
+ * - `types` holds the object types that have been used at the place, the latest first.
  */
 type ListKind = 'required' | 'optional' | 'literals' | 'members' | 'discriminants' | 'variants' | 'types';
 
@@ -101,9 +105,9 @@ export class Orders {
   }
 
   /**
-   * Returns the history that the lock file must store in addition to the `next` layouts: the lists
-   * that those layouts do not imply. `origins` maps the name of each type in `next` to its name in
-   * these orders.
+   * Returns the history to store in the lock file for `next`, the new version of the service. The
+   * history has only the lists that cannot be derived from the layouts of `next`. `origins` maps
+   * the name of each type in `next` to its name in the previous version.
    */
   historyBeside(next: ServiceSchema, origins: ReadonlyMap<string, string>): History {
     const successors = this.#successorNames(origins);
@@ -123,8 +127,9 @@ export class Orders {
   }
 
   /**
-   * Maps each owner in these orders to its names in the next version. A removed type gets the
-   * prefix `-`, so that it is not confused with another type that is later renamed to its name.
+   * Maps the name of each type and method in the previous version to its names in the next version.
+   * A removed type gets the prefix `-`, so `Item` becomes `-Item`. This keeps it apart from another
+   * type that is later renamed to `Item`.
    */
   #successorNames(origins: ReadonlyMap<string, string>): ReadonlyMap<string, readonly string[]> {
     const successors = new Map<string, readonly string[]>();
@@ -177,7 +182,8 @@ export class Orders {
 
   /**
    * Stores a list, unless the place already has one of that kind. That happens if a required field
-   * has the name of a reserved one. The required field is added first, and wins.
+   * has the same name as a removed optional field, whose position is still reserved. The required
+   * field is added first, so its list is kept.
    */
   #addList(place: Place, listKind: ListKind, names: readonly string[]): void {
     const lists = this.#listsOf(place.owner);

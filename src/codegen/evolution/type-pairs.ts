@@ -25,12 +25,16 @@ export class TypePairs {
   readonly #lockedOrders: Orders;
   readonly #lockPlaces = new Map<Shape | AliasModel, Place>();
   readonly #shapeNames: ReadonlyMap<Shape, string>;
-  /** The lock file names that a declared type has matched, which other types must not take. */
+  /**
+   * The names of the lock file's entries that are already matched with a declared type of the same
+   * name. Other types must not be matched with these entries.
+   */
   readonly #takenLockNames = new Set<string>();
   readonly #visitedShapes = new Set<Shape>();
   /**
-   * Set during the first pass, in which a use matches only if the lock file has a type of the same
-   * name there. A type may have several uses, and this prefers the best match.
+   * Types are matched in two passes, and this is true during the first. In that pass, a type
+   * matches an entry only if both its name and its place of use agree. In the second pass, the
+   * place is enough. So a type that is used in several places gets its best match.
    */
   #needsSameName = true;
 
@@ -49,8 +53,8 @@ export class TypePairs {
   }
 
   /**
-   * Whether the lock file has an order for this type at this place. Objects inside the type are not
-   * searched.
+   * Whether the lock file records an order of literals or union members for this type at this
+   * place. The fields of nested objects are not searched.
    */
   hasOrder(type: TypeModel, place: Place | undefined): boolean {
     if (type.kind === 'literals') return this.#lockedOrders.at(place, 'literals').length > 0;
@@ -120,8 +124,9 @@ export class TypePairs {
   #pairByUse(shape: Shape, use: Place | undefined): void {
     const ownerName = this.#lockedOrders
       .at(use, 'types')
-      // A part of a computed type keeps the order of its last entry, even if a declared type now
-      // has that entry's name.
+      // Skip the entries that a declared type has taken by name. The exception is an unnamed type
+      // inside a type that the compiler has evaluated. It keeps the latest entry for this place,
+      // and so its order, even if a declared type now has that entry's name.
       .filter((name, index) => !this.#takenLockNames.has(name) || (index === 0 && shape.isComputed === true))
       .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#shapeNames.get(shape));
     if (ownerName !== undefined) this.#lockPlaces.set(shape, new Place(ownerName));

@@ -2,10 +2,13 @@ import { type LayoutLiteral, type LayoutType, resolveReference } from '../../rpc
 import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
 
 /**
- * Whether a value of a union without a discriminant can lose a property between two versions,
- * although both versions have that property. This can happen if only one version requires some
- * property of a member. A value without that property then matches a smaller member instead, and
- * the receiver cannot tell this from a new optional property of the smaller member.
+ * Whether a value of a union without a discriminant can lose a property when it is sent between two
+ * versions, although both versions know that property.
+ *
+ * For example, the sender has `{ a } | { a, b, c? }`, and the receiver has `{ a } | { a, b, c }`.
+ * The value `{ a, b }` lacks `c`, which the receiver requires. So it matches the smaller member
+ * `{ a }`, and `b` is lost. The receiver cannot detect this, because `b` could be a new optional
+ * property of the smaller member.
  */
 export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
   const [firstMembers, secondMembers] = [first.map(flattenMember), second.map(flattenMember)];
@@ -14,9 +17,10 @@ export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: 
 
 function losesProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
   return receiver.some((intended) => {
-    // Members have no names, so they are matched by content: two members are equivalent if each
-    // accepts the other's values. A member has changed if the sender has fewer equivalents of it
-    // than the receiver.
+    // Union members have no names, so they are matched by content: two members are equivalent if
+    // each accepts the other's values. For each property of `intended`, count the equivalent
+    // members that have it. If the sender has fewer than the receiver, the member has changed, and
+    // that property may get lost.
     const isEquivalent = (member: MemberParts): boolean => accepts(intended, member) && accepts(member, intended);
     const [receiverMatches, senderMatches] = [receiver.filter(isEquivalent), sender.filter(isEquivalent)];
     const countWithPath = (equivalents: readonly MemberParts[], path: string): number =>
@@ -31,8 +35,9 @@ function losesProperty(sender: readonly MemberParts[], receiver: readonly Member
 }
 
 /**
- * Whether a value of the member `sent` can have the part at `path`, and yet match only those
- * members of the receiver that lack this part. Only the smallest such values are tried.
+ * Whether the receiver can lose the property or item at `path` from a value of the union member
+ * `sent`. That happens if the value matches one of the receiver's members, but every matching
+ * member lacks `path`. Only the smallest values that contain `path` are tried.
  */
 function dropsPart(receiver: readonly MemberParts[], sent: MemberParts, path: string): boolean {
   return receiver.some((smaller) => {
@@ -51,8 +56,8 @@ function accepts(member: MemberParts, sent: MemberParts): boolean {
 }
 
 /**
- * Whether every part that `sent` requires has a compatible type in `member`, if `member` has that
- * part.
+ * Whether the required properties and items of `sent` have compatible types in `member`. Those that
+ * `member` does not have are ignored.
  */
 function hasCompatibleTypes(member: MemberParts, sent: MemberParts): boolean {
   return [...member].every(([path, { kind, literals }]) => {

@@ -26,8 +26,8 @@ export interface EnumMember {
 }
 
 /**
- * If a synthetic node from this file is the type of an enum's or constant's member, returns that
- * member.
+ * Returns the member of an enum or constant that a type node stands for. Only nodes that the
+ * functions in this file have built carry that information, so other nodes yield `undefined`.
  */
 export function enumMemberOf(node: TSType): EnumMember | undefined {
   return (node as { readonly enumMember?: EnumMember }).enumMember;

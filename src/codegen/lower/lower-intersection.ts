@@ -158,8 +158,8 @@ function intersectObjects(
 }
 
 /**
- * Merges the properties of two object types. If a required property has conflicting types, the
- * result is that property's name.
+ * Merges the properties of two object types. If a required property has conflicting types, merging
+ * is impossible, and the name of that property is returned instead of an object type.
  */
 function mergeObjects(
   lowering: TypeLowering,

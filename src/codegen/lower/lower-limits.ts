@@ -122,8 +122,9 @@ function readNumber(tag: DocTag, report: Report, warn: Report): number | undefin
   const isLength = tag.name.endsWith('Length');
   if (SCALE_WORD.test(next) && !Number.isNaN(value)) {
     const message = `'@${tag.name}' does not read '${next}' after ${word}`;
-    // `@max 10 MB` may be correct for a field that counts megabytes, so it is only a warning. After
-    // a length, such a word is an error.
+    // A word such as `MB` follows the number, and does not multiply it. `@max 10 MB` may still be
+    // correct for a field that counts megabytes, so it only causes a warning. In `@minLength` and
+    // `@maxLength`, such a word is an error.
     if (!isLength) warn(tag, message, `the limit is ${word}; for more, write the whole number`);
     else return void report(tag, message, 'write the whole number, or for bytes a unit such as MB or MiB');
   }

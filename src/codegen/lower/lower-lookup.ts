@@ -88,8 +88,8 @@ function typesAtKey(
       if (members !== undefined) return members.flatMap((member) => typesAtKey(lowering, member, at));
       const types = propertyTypes(lowering, unwrappedType.shape, name);
       if (types === undefined) return [lowering.refuse(node, place, CIRCULAR_REFUSAL)];
-      // The property may be absent because its type was refused. That has already been reported, so
-      // it is reported as missing only if there are no other errors.
+      // A property also seems to be missing if its type was refused, and that error has already
+      // been reported. So report a missing property only if there are no errors yet.
       return types.includes(undefined) && lowering.diagnostics.isEmpty ? refuseMissingKey() : types;
     }
     default:

@@ -58,7 +58,8 @@ const PLACEHOLDER_PATTERNS: Readonly<Record<string, string>> = {
 };
 
 /**
- * A maximum length that no string reaches. It keeps the default limit for strings with a pattern
- * from applying to template literal types, whose values can be long, such as `data:` URLs.
+ * The maximum length of a template literal type, which is so high that no string reaches it. Such a
+ * type becomes a string with a pattern, so it would otherwise get the default limit
+ * `MAX_PATTERN_LENGTH`. That is too short for values such as `data:` URLs.
  */
 const MAX_TEXT_LENGTH = 2 ** 30;

@@ -52,8 +52,8 @@ function wouldCloseEarly(response: ServerResponse): boolean {
   const { complete, httpVersion, httpVersionMajor, headers } = response.req;
   if (complete || httpVersionMajor !== 1 || response.destroyed) return false;
   if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return false;
-  // Node.js also closes the connection after a final response that was sent instead of
-  // `100 Continue`. The client may already be sending its body, because it does not have to wait
+  // If a client expects `100 Continue` and gets the final response instead, Node.js closes the
+  // connection too. The client may already be sending its body, because it does not have to wait
   // for either response.
   if (httpVersion === '1.0' || headers.expect !== undefined) return true;
   return /\bclose\b/iu.test(`${headers.connection} ${response.getHeader('connection')}`);

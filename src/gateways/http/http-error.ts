@@ -64,8 +64,8 @@ export function toPublicError(error: RpcError, details?: unknown): PublicError &
 
 /** The HTTP status for each error code. */
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
-  // A client that has disconnected never sees a response. So a client that does see `CANCELLED` had
-  // its call ended by this process, which makes it a 503.
+  // `CANCELLED` usually means that the client has disconnected, but such a client never sees the
+  // response. If a client does see it, this process has ended the call, so the status is 503.
   CANCELLED: 503,
   UNKNOWN: 500,
   INVALID_ARGUMENT: 400,

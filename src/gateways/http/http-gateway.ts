@@ -245,8 +245,8 @@ export class HttpGateway implements AsyncDisposable {
 
   /**
    * Limits the time for receiving a request. This replaces the `requestTimeout` of `node:http`,
-   * which would cut off long uploads. For an upload route, the time starts only when the response
-   * has ended.
+   * which would cut off long uploads. For an upload route, the timer starts only when the response
+   * has ended. So it limits only how long the client can keep sending after that.
    */
   #limitRequestTime(request: IncomingMessage, response: ServerResponse): void {
     const { socket, headers, url = '' } = request;
@@ -358,8 +358,9 @@ export class HttpGateway implements AsyncDisposable {
 
   #serve(request: IncomingMessage, response: ServerResponse, sendContinue?: () => void): void {
     const requestAbort = this.#drain.begin(response);
-    // Whether the whole response was sent is tracked here, because the response object cannot tell.
-    // Over HTTP/2 it also counts as finished after a reset, and a framework may have ended it.
+    // Track here whether the whole response was sent, because the response object cannot tell. Over
+    // HTTP/2, that object reports itself as finished even after a stream reset. A framework may
+    // also have ended the response.
     let isResponseSent = false;
     response.once('close', () => {
       this.#unreadResponses.hold(response, 0);

@@ -77,8 +77,9 @@ export class MultipartForm {
       this.#file ??= { name, contentType };
       stream.on('error', onError).on('data', (chunk: Buffer) => {
         this.#nonFileBytes -= chunk.length;
-        // Short chunks are copied, because they may be views of the buffer in which the parser
-        // keeps a possible beginning of a boundary, and the parser reuses that buffer.
+        // When its input ends with what may be the start of a boundary, the parser keeps those
+        // bytes in a buffer that it reuses. A short chunk may be a view of that buffer, so it is
+        // copied before it can be overwritten.
         this.#fileChunks.push(chunk.length <= MAX_BOUNDARY_BYTES ? Buffer.from(chunk) : chunk);
       });
       // After a first read, a stream emits each chunk synchronously. The listener above can then

@@ -35,9 +35,9 @@ export class ReadAhead implements Events {
    * Waits until the response may start, which is when the upload has ended or the buffer is full.
    * The wait is needed because proxies stop sending a request's body once the response has started.
    *
-   * If the response is already complete, returns its length. With a `Content-Length`, a proxy sees
-   * the end of the response even while the gateway is still waiting for the rest of the request's
-   * body.
+   * Returns the response's length in bytes if the whole response is already buffered, and otherwise
+   * undefined. The length is meant for `Content-Length`. That header lets a proxy see where the
+   * response ends, even while the gateway is still waiting for the rest of the request's body.
    * @throws RpcError if the upload or a download has failed by then
    */
   async waitForStart(): Promise<number | undefined> {

@@ -36,8 +36,9 @@ export interface BodyLimits {
 }
 
 /**
- * Reads a whole body, pausing whenever `memory` is full. The body counts against `memory` until the
- * request is activated or released. `length` is the size that the client has announced.
+ * Reads a whole body, and pauses whenever the budget `limits.memory` is full. The bytes count
+ * against that budget until the request is decoded (`RequestMemory.activate`) or released.
+ * `limits.length` is the size that the client has announced.
  * @throws RpcError with status 413 above `maxBodyBytes`, 408 when the client stalls, 429 when no
  * memory becomes free, 500 when another reader has consumed a part of the body
  */

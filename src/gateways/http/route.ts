@@ -311,8 +311,8 @@ export class Route<TRequest, TResponse> {
     const call = resumeCursor?.count
       ? await this.#resumedCall(http, { request, options }, resumeCursor)
       : { request, options };
-    // The decoded item is released now. The client controls its size and may have forged it, and
-    // the cursor stays in memory as long as the stream.
+    // The cursor stays in memory as long as the stream, but its `lastItem` is no longer needed.
+    // That item came from the client, which could have made it large, so it is released now.
     if (resumeCursor) resumeCursor.lastItem = undefined;
     const items = channel.stream(method, call.request, call.options);
     const firstItem = items.next();
@@ -355,9 +355,9 @@ export class Route<TRequest, TResponse> {
   }
 
   /**
-   * Builds the call that requests the rest of a stream after a reconnect. The client may have
-   * forged the cursor, so the new request is also passed through `chooseOptions`, which can refuse
-   * it.
+   * Builds the call that requests the rest of a stream after a reconnect. The position in the
+   * stream comes from the client's `Last-Event-ID` header, and may be forged. So the route's
+   * `options` callback also sees the new request, and can refuse it.
    */
   async #resumedCall(
     http: HttpRequest,
@@ -526,9 +526,9 @@ async function chosenHeaders(
 }
 
 /**
- * Converts an error that a route's callback has thrown. If the error is the result of another call
- * that the callback made, it is wrapped as it would be in a handler, because it is not meant for
- * this client.
+ * Converts an error that a route's callback has thrown. The callback may have made an RPC call of
+ * its own, and let that call's error escape. Such an error is not meant for the HTTP client, so it
+ * is wrapped in a new error, as it would be in a handler. Any other error is returned unchanged.
  */
 function callbackError(thrown: unknown, name: string): unknown {
   if (!(thrown instanceof RpcError && isCallOutcome(thrown))) return thrown;
@@ -551,9 +551,9 @@ function queryFieldsOf(query: string): URLSearchParams {
   if (query.split('&', MAX_FIELDS + 1).length > MAX_FIELDS)
     throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
   try {
-    // `decodeURIComponent` throws for bytes that are not UTF-8, which `URLSearchParams` would
-    // silently replace. A `%` without two hex digits is masked first, because `URLSearchParams`
-    // keeps it as a literal character.
+    // This call only checks that the query is valid UTF-8: `decodeURIComponent` throws for invalid
+    // bytes, whereas `URLSearchParams` would silently replace them. It would also throw for a lone
+    // `%`, as in `100%`, which `URLSearchParams` accepts. So such a `%` is masked first.
     decodeURIComponent(query.replace(/%(?![0-9a-f]{2})/gi, '_'));
   } catch {
     throw new RpcError(

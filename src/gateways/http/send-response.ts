@@ -47,9 +47,10 @@ export function sendResponse(
   reader: Reader,
 ): Promise<void> {
   if (typeof body === 'object' && 'next' in body) return sendStream(response, { status, headers, body }, reader);
-  // A text is converted to bytes in two cases. For a large text, the socket would keep both the
-  // string and its bytes in memory. And with a text body, Node.js writes the headers as UTF-8,
-  // which would corrupt headers that are relayed from another server.
+  // A text is converted to bytes in two cases. If the text is large, the socket would otherwise
+  // keep both the string and its bytes in memory. If the gateway owns the HTTP server, the headers
+  // may be relayed from another server. With a text body, Node.js would write those headers as
+  // UTF-8 and corrupt them.
   const bodyToSend =
     typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY_LENGTH) ? Buffer.from(body) : body;
   return sendWholeBody(
@@ -120,9 +121,10 @@ async function sendStream(
   // arrives.
   const writeEvent = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
     if (done) return 'done';
-    // Writing straight to the socket is faster, but the event would overtake earlier events that
-    // are still buffered in the response object. Newer versions of Node.js keep writes there until
-    // the next tick, so it is the response's buffer that must be empty, not the socket's.
+    // Writing straight to the socket is faster. It is safe only while the response object has
+    // nothing buffered, or this event would overtake earlier ones. Checking the socket's buffer is
+    // not enough, because newer versions of Node.js keep writes in the response object until the
+    // next tick.
     if (socket !== null && response.writableLength === 0 && writeChunk(socket, value)) return 'sent';
     return response.write(value) ? 'sent' : 'full';
   };

@@ -7,19 +7,20 @@ import { HttpError } from './http-error.ts';
 
 /**
  * Iterates over a body, and fails if another reader has taken a part of it. Without this check, a
- * handler would run with an empty request, or save a file with gaps. Listeners for `data` do not
- * cause a failure, because they only observe the chunks that the gateway reads. Neither does a
- * reader that puts its bytes back.
+ * handler would run with an empty request, or save a file with gaps. Other code may still listen
+ * for `data`, which only observes the chunks, or read bytes and put them back.
  *
- * Call `next()` in the same tick, because the stream flows until then. After the error, further
- * calls return the remaining chunks, so that the caller can discard them.
+ * Call `next()` in the same tick as this function. The stream is in flowing mode until the first
+ * `next()`, so chunks could be lost. After the error, further calls of `next()` return the
+ * remaining chunks, so that the caller can discard them.
  * @throws HttpError with status 500, from `next()`
  */
 export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint8Array> {
   const chunks = body[Symbol.asyncIterator]();
   if (!(body instanceof Readable)) return chunks;
-  // If the stream has already been read from, the earlier reader may have put its bytes back with
-  // `unshift()`. The only way to find out is to compare the total with `Content-Length` at the end.
+  // Another reader may have read from the stream before this function was called. That is harmless
+  // if it put the bytes back with `unshift()`. The only way to find out is to check at the end that
+  // `Content-Length` bytes have arrived, or at least one byte if there is no such header.
   const minBytes = body.readableDidRead
     ? Number((body as Partial<IncomingMessage>).headers?.['content-length'] ?? 1)
     : 0;

@@ -83,8 +83,9 @@ function fieldTypeOf(type: LayoutType | undefined, name: string, types: LayoutTy
 }
 
 /**
- * Resolves references, and unwraps the types of a `defineService` method. The layout (wire schema)
- * of such a method is `any`, with the description of the actual type nested inside.
+ * Returns the actual type behind a reference or an `any` wrapper. Methods of `defineService` have
+ * such wrappers: their wire schema declares a type as `any`, and nests the description of the
+ * actual type inside.
  */
 function unwrapType(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
   return resolveReference(type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type, types);
@@ -100,9 +101,9 @@ function parametersIn(message: unknown): unknown {
  */
 function refuseParameters(thrown: unknown, form: readonly Field[] | undefined): never {
   const { code, message } = RpcError.from(thrown);
-  // A field that seems to be missing may come after the file, where the form has not been read yet,
-  // so the message gets a hint. The pattern has several words because each schema library describes
-  // a missing field differently.
+  // The form has been read only up to the file, so a field that comes after the file looks missing.
+  // An error about a missing field therefore gets a hint. The pattern has several words because
+  // each schema library words that error differently.
   const advice =
     form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
   throw new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);

@@ -173,22 +173,22 @@ function clearCanvas(context) {
 }
 
 /**
- * Moves a line towards its route by the fraction `part` of the remaining distance. Returns whether
- * the line still has to move further.
+ * Moves a line towards its route by a `fraction` of the remaining distance. Returns whether the
+ * line still has to move further.
  *
  * @param {Line} line
- * @param {number} part
+ * @param {number} fraction
  */
-function moveTowardsRoute(line, part) {
+function moveTowardsRoute(line, fraction) {
   const { points, route } = line;
   let distance = Math.abs(route.thickness - line.thickness);
-  line.thickness += (route.thickness - line.thickness) * part;
+  line.thickness += (route.thickness - line.thickness) * fraction;
   for (let i = 0; i < points.length; i++) {
     const coordinateDelta = (route.points[i] ?? 0) - (points[i] ?? 0);
     distance = Math.max(distance, Math.abs(coordinateDelta));
-    points[i] = (points[i] ?? 0) + coordinateDelta * part;
+    points[i] = (points[i] ?? 0) + coordinateDelta * fraction;
   }
-  return distance * (1 - part) > 0.1;
+  return distance * (1 - fraction) > 0.1;
 }
 
 /**

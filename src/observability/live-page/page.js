@@ -85,8 +85,8 @@ function pageTemplate(now) {
     pointedAtMs = atMs;
     renderPage();
   };
-  const setSearchQuery = (/** @type {string} */ part) => {
-    searchQuery = part;
+  const setSearchQuery = (/** @type {string} */ searchText) => {
+    searchQuery = searchText;
     renderPage();
   };
   return html`

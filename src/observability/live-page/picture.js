@@ -242,7 +242,7 @@ function compareNames(a, b) {
 const OUTSIDE_BOX_ID = '';
 /**
  * The possible heights of boxes and of the gaps between them, largest first. The diagram uses the
- * first size with which it does not become too tall.
+ * largest size that keeps it from becoming too tall.
  */
 const NODE_BOX_SIZES = [
   { height: 58, gap: 12, cell: 0 },

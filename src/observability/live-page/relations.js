@@ -20,8 +20,9 @@ export class Relations {
 
   /**
    * Records the relations of a new overview. Members report their own calls, so their relations are
-   * confirmed at once. Calls from outside are only inferred, from served calls that no member
-   * reports having made, so they must appear in several consecutive overviews.
+   * confirmed at once. Calls from outside the cluster are only inferred: a node has served more
+   * calls than the members report having made. Such a relation is confirmed only after it has
+   * appeared in several consecutive overviews.
    *
    * @param {readonly Relation[]} relations
    */
@@ -56,8 +57,8 @@ export class Relations {
  */
 const OVERVIEWS_TO_CONFIRM = 3;
 /**
- * The higher threshold for a role that members also call. The first calls of a joining member and
- * the last calls of a leaving member are in no report, so they look like calls from outside for up
- * to four overviews.
+ * The number of consecutive overviews needed to confirm calls from outside, if members call the
+ * same role. It is higher because no report includes the first calls of a joining member or the
+ * last calls of a leaving one. Those calls seem to come from outside for up to four overviews.
  */
 const OVERVIEWS_TO_CONFIRM_WITH_MEMBERS = 6;

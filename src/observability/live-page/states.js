@@ -46,7 +46,10 @@ export function isSidecar({ modelServer, process }) {
   return modelServer?.address !== undefined && process !== undefined;
 }
 
-/** The share of calls with server faults from which a node or a line is drawn in red. */
+/**
+ * A node or a line is drawn in red if at least this share of its calls fail through the server's
+ * fault.
+ */
 export const FAILING_SHARE = 0.05;
 
 /**

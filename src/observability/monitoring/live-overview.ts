@@ -123,9 +123,9 @@ export class LiveOverview {
       const hasRestarted = (earlierReports.at(-1)?.process.uptimeMs ?? 0) > response.process.uptimeMs;
       // Overwrite the id in the response, so that a node cannot report in another node's name.
       const report = truncateToFit({ ...response, nodeId }, this.#sizeBudgetFor(nodeId));
-      // If this report is less truncated than the previous one, the earlier reports are discarded.
-      // They lack some counters, so a rate based on them would count all calls since the node
-      // started.
+      // A rate is the difference between the counters of two reports. If the earlier reports were
+      // truncated more than this one, they lack some of its counters. The difference would then
+      // include all calls since the node started, so those reports are discarded.
       const isLessTruncated = report.truncationLevel < (earlierReports.at(-1)?.truncationLevel ?? 0);
       const reports = [
         ...(hasRestarted || isLessTruncated ? [] : earlierReports.slice(1 - MAX_REPORTS_PER_NODE)),

@@ -485,8 +485,9 @@ function byService(
 }
 
 /**
- * Returns a reader that yields the values of each model or path whose requests this node has
- * counted as a gateway.
+ * Returns a reader for a metric of a model gateway. The gateway keeps a `ModelUsage` for each model
+ * or HTTP path that it has routed requests for. The reader calls `read` on each of these, and
+ * labels the values with the model or path as `rpc.service`.
  */
 function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableMetric['read'] {
   return ({ services }) =>

@@ -108,8 +108,8 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   /** Whether the last request for the node's report failed. */
   readonly isSilent: boolean;
   /**
-   * The number of nodes that have ejected this worker from their load balancing, or that serve an
-   * outside caller (a client that is not a member) which has done so.
+   * The number of nodes that have ejected this worker from their load balancing. A client outside
+   * the cluster can eject a worker too. That ejection counts under the node that serves the client.
    */
   readonly avoidedBy: number;
   /** The node's outgoing calls. Set only if the node serves no calls, like an HTTP gateway. */
@@ -118,8 +118,8 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   /** The number of the node's outgoing calls that are waiting for a worker. */
   readonly waitingCalls: number;
   /**
-   * The share of slots in use, from 0 to 1, in the fullest of the node's services that have a
-   * capacity.
+   * How full the node's fullest service is: its used slots divided by its capacity, from 0 to 1.
+   * Services without a capacity are ignored.
    */
   readonly slotShare: number;
   /** Absent until the node has sent a report, and while the node does not respond. */
@@ -314,8 +314,9 @@ function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string
     responsive.flatMap(({ served }) => served),
     ({ nodeId, method }) => keyOf({ to: nodeId, method }),
   );
-  // A handler that times out cancels its nested calls. The caller does not count a cancelled call
-  // as a fault, but the called worker does, so use the higher of the two fault shares.
+  // Estimates how many of a node's outgoing calls fail per second. When a handler times out, it
+  // cancels the calls that it has made. Its node does not count those calls as faults, but the
+  // called worker does. So the higher of the two nodes' fault shares is used.
   const faultsPerSecond = (calls: OutgoingRate): number =>
     calls.to === calls.from
       ? 0
@@ -416,21 +417,23 @@ function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingR
 }
 
 /**
- * Returns, for each entry of `all`, the share of its calls that the outgoing calls in `made` do not
- * account for.
+ * Finds the served calls that have no known caller. For each entry of `servedCalls`, subtracts the
+ * matching calls in `outgoingRates`, and returns the remainder as a share of the entry's calls. For
+ * example, if a node served 100 calls and the callers report 60, the share is 0.4.
  *
  * Nodes report at different moments, so the counts of callers and servers never match exactly. A
- * remainder therefore counts only if it exceeds the statistical noise, either summed over all nodes
- * that serve the method, or by a wide margin at a single node.
+ * remainder therefore counts only if it exceeds the statistical noise. Either the sum over all
+ * nodes that serve the method must exceed the noise, or a single node's remainder must exceed it by
+ * a wide margin.
  */
 function unexplainedShares(
-  all: readonly ServedCalls[],
-  made: readonly OutgoingRate[],
+  servedCalls: readonly ServedCalls[],
+  outgoingRates: readonly OutgoingRate[],
 ): ReadonlyMap<ServedCalls, number> {
-  const ratesByTarget = groupBy(made, keyOf);
-  const calledMethods = new Set(made.map(({ method }) => method));
+  const ratesByTarget = groupBy(outgoingRates, keyOf);
+  const calledMethods = new Set(outgoingRates.map(({ method }) => method));
   const shares = new Map<ServedCalls, number>();
-  for (const [name, replicas] of groupBy(all, ({ method }) => method)) {
+  for (const [name, replicas] of groupBy(servedCalls, ({ method }) => method)) {
     const methods = [name, anyMethodOf(serviceOf(name))];
     const replicaCounts = replicas.map((calls) => {
       const knownCallerRates = methods.flatMap(

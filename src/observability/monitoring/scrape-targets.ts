@@ -128,8 +128,10 @@ export class ScrapeTargets {
 
   #targetOf({ node, adminAddress }: KnownNode, requested: HostPort): string | undefined {
     const boundAddress = parseAddress(adminAddress ?? '');
-    // A node that has not reported its admin port may still have one, because `enableAdmin` sets no
-    // tag. This does not apply to a sidecar, which always announces its admin port in a tag.
+    // A node that has not yet said where its admin port is may still have one, even without an
+    // `adminPort` tag: `enableAdmin` does not set that tag. The port number is then assumed to be
+    // the same as the local node's. Sidecars are excluded, because they always announce their admin
+    // port in the tag.
     const mayHavePort = adminAddress === undefined && isActive(node.state) && !(SERVER_TAG in node.tags);
     const port = taggedPort(node) ?? boundAddress?.port ?? (mayHavePort ? this.#localAdminAddress.port : undefined);
     if (port === undefined) return undefined;

@@ -118,8 +118,8 @@ export function serviceRates(servicesByNode: ReadonlyMap<string, readonly NodeSe
 }
 
 /**
- * Maps the id of each ejected worker to the ids of the nodes that have ejected it, either
- * themselves or through one of their outside callers.
+ * Maps the id of each ejected worker to the ids of the nodes that report the ejection. A node
+ * reports its own ejections, and those of the clients outside the cluster that it serves.
  */
 export function ejectedWorkers(
   servicesByNode: ReadonlyMap<string, readonly NodeService[]>,
@@ -133,9 +133,9 @@ export function ejectedWorkers(
 }
 
 /**
- * Removes the table row of the internal service that carries model requests, if that row only
- * repeats the rows of the individual models. The row stays while requests for HTTP paths are
- * waiting, because no other row counts those requests.
+ * Removes the table row of the internal service that carries all model requests, because each model
+ * has a row of its own. The row is kept if there are no model rows. It is also kept while requests
+ * for HTTP paths are waiting, because no other row counts those requests.
  */
 export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
   const modelRates = rates.filter(({ name }) => isModelRow(name));

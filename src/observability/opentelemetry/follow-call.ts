@@ -106,8 +106,9 @@ function watchItems(
     },
     async return() {
       onEnd(new RpcError('CANCELLED', 'The reader left the stream'));
-      // Do not close an unread request stream that belongs to a call which is still running. An
-      // outer interceptor may yet send those requests, and that call closes the stream itself.
+      // Close the source, with one exception: a request stream that is still unread and that a
+      // running call holds. An outer interceptor may yet send those requests, and the call that
+      // holds the stream will close it.
       if (iterator !== undefined || !isHeld(items)) await openIterator().return?.();
       return { value: undefined, done: true };
     },

@@ -13,8 +13,8 @@ export interface ConnectionOwner {
   /** Whether any calls are waiting for a connection. */
   readonly isWaiting: boolean;
   /**
-   * Called when the handshake of a connection has begun. Waiting calls that may be sent together
-   * with HELLO can be sent now.
+   * Called when the handshake of a connection has begun. Some waiting calls need not wait for the
+   * handshake to finish. They can be sent now, together with HELLO, the client's first message.
    */
   opening(connection: ClientCalls): void;
   /** Called when a connection is ready, so that the waiting calls can be sent. */
@@ -257,8 +257,9 @@ export class ClientConnection {
         if (!isRefused || address === this.address || excludedAddresses.includes(address)) throw error;
         excludedAddresses.push(address);
         this.#openingConnection = undefined;
-        // The timeout for a further address is short. Otherwise an address that does not respond
-        // would delay the next attempt at the server that has just refused the client.
+        // The first address has refused the client, so another address is tried, with a short
+        // timeout. If that address does not respond, a long wait would only delay the next attempt
+        // at the first one.
         const dialLimits = {
           connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherAddressTimeoutMs)),
           excluded: excludedAddresses,
@@ -327,8 +328,8 @@ export class ClientConnection {
   async #handshake(connection: Connection, helloTimeoutMs: number): Promise<ClientCalls> {
     const handshakeDone = new Deferred<ClientCalls>();
     const { settings, runtime } = this.#options;
-    // `calls` stays undefined if the connection closed before the handshake began. `onClosed` is
-    // still called later in that case.
+    // `clientCalls` stays undefined if the connection closed before the handshake began. `onClosed`
+    // is still called later in that case.
     let clientCalls: ClientCalls | undefined;
     let recordClose: (() => void) | undefined;
     const events: ClientConnectionEvents = {

@@ -105,7 +105,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return connection.hello?.methods ?? [];
   }
 
-  /** Whether there is a connection whose server did not announce the method. */
+  /**
+   * Returns true if the client is connected and the server did not announce the method when the
+   * connection was opened. The server may still have registered the method later.
+   */
   mayLack(name: string): boolean {
     return this.#connection.current?.hasAnnounced(name) === false;
   }
@@ -167,8 +170,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    * never waits here. It fails instead, and its `ClusterClient` then sends it to another worker or
    * queues it.
    */
-  #mustQueue(connection: ClientCalls, ahead: number): boolean {
-    return (ahead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
+  #mustQueue(connection: ClientCalls, callsAhead: number): boolean {
+    return (callsAhead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
   }
 
   /**
@@ -276,8 +279,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#expectOpen();
     const existingConnection = this.#connection.usable ?? this.#connection.opening;
     if (existingConnection?.accepts(call)) return existingConnection;
-    // While a silent connection is being checked, as many calls may wait as that connection can
-    // take, even if `maxWaitingCalls` is lower.
+    // After a long silence, a connection is pinged before it takes new calls, and the calls wait
+    // meanwhile. As many calls may then wait as that connection can take, even if `maxWaitingCalls`
+    // is lower.
     const maxWaitingCalls = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
     if (this.#waitingCalls.size >= maxWaitingCalls) throw this.#tooManyWaiting();
     const waiter = new Deferred<ClientCalls>();

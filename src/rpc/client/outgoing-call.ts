@@ -25,8 +25,9 @@ export interface CallHolder {
   readonly runtime: CallEnvironment;
   /**
    * Waits for a connection that can take the call, and passes that connection to `begin`. The wait
-   * ends at the call's `deadlineAt`, or when `abandoned` aborts. `abandoned` must also abort with
-   * the call's own signal, which is the default.
+   * ends at the call's `deadlineAt`, or when the signal `abandoned` aborts. That signal defaults to
+   * the call's own signal. If you pass another one, it must abort whenever the call's own signal
+   * does.
    * @throws RpcError if no connection becomes available.
    */
   place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T>;
@@ -209,9 +210,9 @@ export class UnaryCall extends OutgoingCall {
 
   override get canGoEarly(): boolean {
     const { method, options } = this;
-    // A cluster client's call is never sent together with HELLO. That client abandons a connection
-    // whose HELLO is late, and would then send the call to a second worker while the first worker
-    // is running it.
+    // A cluster client's call always waits for the server's HELLO. If that HELLO is late, the
+    // cluster client gives up on the connection and tries another worker. A call that was sent
+    // early could then run on both workers at once.
     if (options.handle !== undefined) return false;
     return this.restarts === 0 && method.kind === 'unary' && isIdempotentCall(method, options);
   }
@@ -376,8 +377,9 @@ const promiseSettlers = {
  */
 export class RequestSender {
   /**
-   * When the sender began to wait for the server, either for flow-control credit or because all
-   * requests have been sent. Infinity while the server may be waiting for the next request instead.
+   * When the sender began to wait for the server. It waits for flow-control credit, for the server
+   * to accept the call, or for the response after the last request. Infinity means that the sender
+   * is waiting for the application's next request instead.
    */
   waitsForServerSince: number = Number.POSITIVE_INFINITY;
   sentCount = 0;

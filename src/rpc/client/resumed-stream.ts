@@ -137,9 +137,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     this.#pendingReads++;
     try {
       if (previousRead !== undefined) await previousRead.catch(() => undefined);
-      // A call is opened after each resumption, even if the reader has just left the stream. The
-      // resume function may have returned a new stream of requests, and only a call closes that
-      // stream.
+      // After each resumption the loop opens a call, even if the reader has just left the stream.
+      // The resume function may have returned a new stream of requests. Such a stream is closed by
+      // the call that uses it, so without a call it would stay open.
       for (let currentRead = startedRead, shouldContinue = !this.#isEnded; shouldContinue; currentRead = undefined) {
         this.#streamCalls ??= new StreamCalls(this.#openStream, this.#call, this.#timing);
         try {

@@ -90,10 +90,11 @@ export class StreamingCall extends OutgoingCall {
   }
 
   /**
-   * Returns the flow-control credit of unread messages to the connection after the call has ended.
-   * If the stream is forwarded to an upstream caller, this is delayed until the messages are read
-   * or that caller is gone. Otherwise nothing would limit the memory that many short, unread
-   * streams take.
+   * Returns the flow-control credit of unread messages to the connection, after the call has ended.
+   *
+   * If this process forwards the stream to a caller of its own, as a gateway does, the credit is
+   * kept until the messages are read or that caller is gone. Keeping the credit slows the server
+   * down. Otherwise many short, unread streams could take unlimited memory.
    */
   #leaveConnection(): void {
     const { inbound, options, holder } = this;

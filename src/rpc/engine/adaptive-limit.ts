@@ -41,8 +41,10 @@ export class AdaptiveLimit {
   /** The limit at the time of the last baseline phase. */
   #limitAtBaseline = INITIAL_CALL_LIMIT;
   /**
-   * The lowest {@link #baselineLogDuration} that has led to a cut of the limit below
-   * {@link LOW_CALL_LIMIT}. Infinity while the limit is not that low.
+   * How fast calls were when the limit was cut below {@link LOW_CALL_LIMIT}, as the average
+   * logarithm of their durations in the baseline phase. After several such cuts, this is the lowest
+   * value. If calls later become much slower than this, the limit is reset. Infinity means that the
+   * limit is not that low.
    */
   #logDurationAtCut = Number.POSITIVE_INFINITY;
   /** How many slots {@link addSlot} has added on top of the limit, and when it last added one. */
@@ -116,9 +118,10 @@ export class AdaptiveLimit {
   }
 
   /**
-   * Whether a low limit was learned from calls that were much faster than the current ones. A
-   * client can drive the limit down within a minute with fast calls, and slow calls would then need
-   * hours to raise it again. The fewer samples there are, the larger the difference must be.
+   * Whether a low limit should be reset, because it was learned from calls that were much faster
+   * than the current ones. The limit changes only after a certain number of calls. So a client's
+   * fast calls can drive it down within a minute, while slow calls would need hours to raise it
+   * again. With few samples, a larger slowdown is required, because it could be noise.
    */
   get #isLimitOutdated(): boolean {
     const sampleCount = this.#sampleCount;
@@ -131,9 +134,9 @@ export class AdaptiveLimit {
 
   #endPhase(now: number): void {
     const meanLogMs = this.#logDurationSum / this.#sampleCount;
-    // If nearly all calls time out, their durations equal the timeout and show no slowdown, so that
-    // case is detected separately. If fewer time out, the cause may lie elsewhere, and lowering the
-    // limit would harm the calls that succeed.
+    // If nearly all calls time out, their durations all equal the timeout and show no slowdown. So
+    // more than 90 % of timeouts counts as an overload by itself. A smaller share does not: it may
+    // have a cause other than load, and a lower limit would harm the calls that succeed.
     const isTimingOut = this.#wasLimitReached && this.#abandonedSamples > 0.9 * this.#sampleCount;
     const wastedFraction = this.#wastedMs / this.#totalDurationMs;
     if (this.#phasesUntilBaseline === 0)
@@ -155,8 +158,8 @@ export class AdaptiveLimit {
       else if (slowdown > TARGET_SLOWDOWN)
         this.#logDurationAtCut = Math.min(this.#logDurationAtCut, this.#baselineLogDuration);
     }
-    // Any anonymous client can abandon calls on purpose, so timeouts never push the limit below
-    // LOW_LIMIT.
+    // Halve the limit, but not below `LOW_CALL_LIMIT`, because any anonymous client can cause
+    // timeouts by abandoning calls on purpose.
     if (isTimingOut)
       this.#concurrencyLimit = Math.max(this.#concurrencyLimit / 2, Math.min(this.#concurrencyLimit, LOW_CALL_LIMIT));
     const nextPhase = this.#phasesUntilBaseline === 0 ? PHASES_PER_BASELINE : this.#phasesUntilBaseline - 1;
@@ -178,7 +181,10 @@ export class AdaptiveLimit {
 }
 
 const INITIAL_CALL_LIMIT = 16;
-/** The number of calls that the very first phase allows, which is a baseline phase. */
+/**
+ * Timeouts alone never push the limit below this value, and an outdated lower limit is reset to it.
+ * It equals the number of calls that the very first measurement phase allows.
+ */
 const LOW_CALL_LIMIT = INITIAL_CALL_LIMIT / 2;
 const MAX_CALL_LIMIT = 65_536;
 /** How many phases with the full limit follow each baseline phase. */
@@ -186,8 +192,9 @@ const PHASES_PER_BASELINE = 16;
 const MIN_SAMPLES = 100;
 const MIN_SAMPLES_FOR_RESET = 5;
 /**
- * Calls that have become four times slower make a low limit outdated. That is twice the slowdown
- * that doubling the number of calls can explain.
+ * A very low limit is reset once calls take four times as long as when it was learned. The limit
+ * itself cannot cause that: the full limit allows twice as many calls as the baseline phase, which
+ * explains only a twofold slowdown.
  */
 const OUTDATED_LOG_RATIO = Math.log(4);
 /**

@@ -22,10 +22,12 @@ export class CallLimit {
   /** Clients for which a slot is reserved. */
   readonly #reservedClients = new Set<WaitingClient>();
   /**
-   * Slots are reserved for waiting clients until the calls and reservations reach this multiple of
-   * the limit. High-priority calls may exceed an adaptive limit, so the multiple follows the most
-   * recently admitted call. Otherwise one high-priority client could keep the count above the limit
-   * and starve the waiting clients.
+   * A waiting client gets a slot while running calls plus reserved slots are below the limit times
+   * this factor.
+   *
+   * The factor is normally 1. A high-priority call may exceed an adaptive limit, for example by a
+   * factor of 1.5. The factor of the most recently admitted call then applies to waiting clients
+   * too. Otherwise one high-priority client could keep the count above the limit and starve them.
    */
   #reservationFactor = 1;
 
@@ -118,12 +120,12 @@ export class CallLimit {
   }
 
   /**
-   * Reserves the slot of a call that is about to end for the same client, if the call has a higher
-   * priority than every waiting client. That client may have another urgent call, which it can send
-   * only after it has received the response. The reservation lasts for a quarter of `ms`, the
-   * call's duration, and 100 ms at most.
+   * Called when a call is about to end. If the call has a higher priority than every waiting
+   * client, its slot is briefly reserved for the client that made it. That client may have another
+   * urgent call, which it can send only after it has received the response. The reservation lasts
+   * for a quarter of the call's `durationMs`, and 100 ms at most.
    */
-  keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, ms: number): void {
+  keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, durationMs: number): void {
     const [nextWaitingClient] = this.#waitingClients;
     if (nextWaitingClient === undefined || priorityOf(call.metadata) <= nextWaitingClient.priority) return;
     const leaveQueue = (): void => {
@@ -132,7 +134,9 @@ export class CallLimit {
       this.#reserveFreeSlots();
     };
     const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave: leaveQueue };
-    const expiryTimer = this.#clock.schedule(Math.min(ms / 4, MAX_URGENT_RESERVATION_MS), leaveQueue, { unref: true });
+    const expiryTimer = this.#clock.schedule(Math.min(durationMs / 4, MAX_URGENT_RESERVATION_MS), leaveQueue, {
+      unref: true,
+    });
     this.#reservedClients.add(client);
   }
 
@@ -160,8 +164,9 @@ export class CallLimit {
   async *waitForSlot({ peer, signals, priority = 0 }: SlotRequest): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
     const hasLeft = new Deferred<void>();
-    // The abort signals call this function directly. The `finally` block alone is not enough,
-    // because the generator stays suspended at `yield` while the client grants no credit.
+    // Each abort signal calls this function directly. The `finally` block below also calls it, but
+    // that block may not run in time: the generator stays suspended at `yield` for as long as the
+    // client grants no flow-control credit.
     const leaveQueue = (): void => {
       hasLeft.resolve();
       const index = this.#waitingClients.indexOf(client);

@@ -88,9 +88,10 @@ export class ClientCalls implements ConnectionCalls {
   get isStale(): boolean {
     const { liveness } = this.connection;
     if (this.#calls.size === 0) return liveness.isStale;
-    // While calls are in flight, the liveness check watches the server, and silence may only mean
-    // that the server is busy. So the connection is stale only if the local process could not
-    // watch. If a call has started in this tick, the check was already made for that call.
+    // While calls are in flight, silence may only mean that the server is busy, and the periodic
+    // liveness checks detect a dead server. Those checks cannot run while the local process is
+    // asleep or blocked, so only then is the connection stale. If another call has started in this
+    // tick, the connection was already checked for that call.
     return this.#callsWithoutDeadline.length === 0 && liveness.isStale && liveness.wasAway;
   }
 
@@ -303,9 +304,9 @@ export class ClientCalls implements ConnectionCalls {
     if (!call) return;
     const { reader, settings } = this.connection;
     const receivedError = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
-    // A call that was sent before the server's HELLO could not respect the server's `maxCalls` or
-    // its definition of the method. If either may be the cause, report an error that leads to a
-    // retry.
+    // A call can be sent before the server's HELLO arrives. The client then knows neither the
+    // server's `maxCalls` nor its definition of the method. If the call may have failed for one of
+    // these reasons, report an error that leads to a retry.
     const exceededMaxCalls =
       receivedError.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
     const error =
@@ -565,9 +566,10 @@ export abstract class ClientCall extends Call {
 const LONG_TIMEOUT_MS = 10_000;
 
 /**
- * The smallest batch of a pool's calls that is flushed before the end of the tick (see
- * `FrameLane.unaryBegun`). Other servers keep a pool busy while it waits for this one, so the extra
- * packet is worthwhile only for this many calls.
+ * A call from a pool triggers an early flush (see `FrameLane.unaryBegun`) only if at least this
+ * many calls are sent together. An early flush keeps a client from sitting idle while the server
+ * works. A pool has other servers to keep it busy, so a smaller batch is not worth the extra
+ * packet.
  */
 const MIN_POOLED_EARLY_FLUSH_CALLS = 4;
 

@@ -70,8 +70,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flushTask = (): void => {
     this.#flushLanes();
-    // `onFlushed` may start queued handlers, so the flush in `close` does not call it. Such a
-    // handler could call `close` again, which would recurse until the stack overflows.
+    // `onFlushed` may start queued handlers, so it is skipped on a closed connection, and `close`
+    // flushes without it. Otherwise a handler started by `close` could call `close` again, and so
+    // on until the stack overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
   readonly #itemBatch: ItemBatch;
@@ -211,7 +212,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /**
    * Closes the connection if the client's HELLO names a different cluster than the server's own.
-   * That happens when this server has been given an address that a worker of that cluster had.
+   * That happens when an address is reused: the client expects a worker of its cluster, but this
+   * server now has that worker's address.
    */
   expectCluster(hello: Hello | undefined = this.hello): void {
     const [expectedName, ownClusterName] = [hello?.clusterName, this.#calls.clusterName];
@@ -250,7 +252,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
-    // A client runs no handlers and handles frames faster, so it counts a quarter of their size.
+    // Count the frame towards the connection's time slice for handling input. A client counts only
+    // a quarter of the frame's size, because it runs no handlers and so handles frames faster.
     this.readSlice.use(this.isServer ? frame.charge : frame.charge >> 2);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);

@@ -48,16 +48,21 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #windowGrowth: WindowGrowth | undefined;
   /** Compaction is scheduled for the end of this event-loop iteration. */
   #isCompactionDue = false;
-  /** The credit used by the fragments of the incomplete message that has not been released yet. */
+  /**
+   * How much credit the fragments of the incomplete message still hold. Credit that was already
+   * released is not included.
+   */
   #partialChargeBytes = 0;
   /**
-   * How many bytes of the first unread message had their credit released while the message was
-   * still arriving. These bytes hold no credit, so they are counted separately as memory.
+   * The credit for a large message can be released while the message is still arriving. This is how
+   * many bytes of the first unread message were released in that way. Flow control no longer limits
+   * these bytes, so they are counted separately as memory.
    */
   #grantedBytes = 0;
   /**
-   * How much memory the fragments of the incomplete message occupy beyond their length, while their
-   * credit is not released.
+   * The buffers of the incomplete message can be larger than the bytes received so far. This is the
+   * excess, in bytes. It is tracked here only while the message's fragments still hold their
+   * credit.
    */
   #slackBytes = 0;
 

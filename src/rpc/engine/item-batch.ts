@@ -22,9 +22,9 @@ export class ItemBatch {
   }
 
   /**
-   * Adds an item that was written at `now` to the batch. Resolves when the item has been flushed.
-   * Each item's promise resolves in a task of its own, so whatever the handlers that resumed
-   * earlier have written is flushed before the next handler resumes.
+   * Adds an item that was written at `now` to the batch. Resolves when the item has been flushed,
+   * which lets its handler continue. Each promise resolves in a task of its own. So whatever one
+   * handler writes is flushed before the next handler continues.
    */
   add(now: number): Promise<void> {
     if (this.#batchStartedAt === undefined) {

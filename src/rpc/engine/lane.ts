@@ -32,9 +32,9 @@ export class FrameLane implements LaneHandler {
   /** Senders that continue when the transport's buffer has drained. */
   readonly awaitingDrain: LinkedList<Sender> = new LinkedList();
   /**
-   * These semaphores limit how many multi-frame requests or responses are sent at a time. Messages
-   * that fit into one scheduler step have their own semaphore, so that they do not wait behind
-   * larger ones.
+   * Two semaphores limit how many multi-frame requests or responses are sent at a time.
+   * `smallSlots` is for messages that can be sent in one turn of the send scheduler, and
+   * `largeSlots` is for all others. This keeps smaller messages from waiting behind larger ones.
    */
   readonly largeSlots: SendSlots = new SendSlots();
   readonly smallSlots: SendSlots = new SendSlots();
@@ -317,9 +317,9 @@ export class FrameLane implements LaneHandler {
   #flush(): void {
     if (this.out.pendingBytes === 0) return;
     const frames = this.out.take();
-    // A client that does not read decides how long these frames stay queued. So a server copies
-    // them, because a view would keep a buffer alive that is several times the size that is
-    // counted.
+    // These frames will be queued for as long as the client chooses not to read. They may be a view
+    // of a buffer several times their size, and only their own size counts against the memory
+    // budget. So a server copies them, which lets the larger buffer be freed.
     this.#write(this.isBlocked && this.#owner.isServer ? copyIfSmallView(frames) : frames);
   }
 
@@ -341,8 +341,9 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Passes queued writes to the transport until its buffer is full again. This does not set
-   * `isBlocked`, because streams may have been allowed to write and may not have done so yet.
+   * Passes queued writes to the transport until its buffer is full again. Even then, this method
+   * does not set `isBlocked`. Streams may just have been given their turn to write, and setting the
+   * flag would take that turn away.
    */
   #sendBacklog(): void {
     for (let backlogEntry = this.#backlog.shift(); backlogEntry; backlogEntry = this.#backlog.shift()) {
@@ -436,9 +437,10 @@ function toBuffer(bytes: Uint8Array): Buffer {
 }
 
 /**
- * Small calls can keep the backlog from ever emptying, which would starve streams and large
- * messages. So those may add one write each time this many bytes of backlog have been sent. Such a
- * write is at most about half this size.
+ * Streams and large messages normally wait until the lane's backlog of queued writes is empty. A
+ * steady flow of small calls can keep it from ever emptying, which would starve them. So they may
+ * add one write each time this many bytes of the backlog have been sent. Such a write is at most
+ * about half this size.
  */
 const BYTES_BETWEEN_STREAMS = 262_144;
 

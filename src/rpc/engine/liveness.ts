@@ -87,9 +87,10 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Sends a PING to measure the round-trip time. A server that accepts client streams does this
-   * together with its HELLO, because a later PONG could be queued behind the very upload whose
-   * window depends on the measurement. A client measures the exchange of HELLO frames instead.
+   * Sends a PING to measure the round-trip time, which flow control uses to size its windows. A
+   * server that accepts client streams sends this PING together with its HELLO. If it waited until
+   * an upload began, the PONG could be queued behind that upload's data. A client measures the
+   * exchange of HELLO frames instead.
    */
   measureRoundTrip(lane: FrameLane): void {
     this.#pingCount += 1n;

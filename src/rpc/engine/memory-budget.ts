@@ -86,9 +86,10 @@ export class MemoryBudget {
   }
 
   /**
-   * Whether the oldest message in `beginning` may complete while the budget is full. The threshold
-   * is only a quarter of the limit, because messages that have begun keep their memory while they
-   * wait, including whatever their initial credit allowed.
+   * Whether a new upload or request may finish its first large message while the budget is full.
+   * That is allowed while the messages that stream handlers keep use at most a quarter of the
+   * limit. The threshold is low because the waiting messages need memory too: each holds what has
+   * arrived so far, including what its initial credit allowed.
    */
   get #mayStartNewMessage(): boolean {
     return this.keptBytes <= this.limitBytes / 4;
@@ -122,9 +123,9 @@ export class MemoryBudget {
   }
 
   /**
-   * Registers an account to be woken once, after the pending input of the event loop. If the
-   * account registers while it is being woken, it is not woken again until memory has been freed,
-   * which avoids a busy loop.
+   * Registers a connection's account that is waiting for memory. The account is woken once, after
+   * the event loop has handled pending input. If it registers again while it is being woken, the
+   * next wake-up comes only after memory has been freed. That avoids a busy loop.
    */
   wait(account: MemoryAccount): void {
     if (this.#waitingAccounts.has(account)) return;

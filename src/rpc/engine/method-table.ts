@@ -18,15 +18,15 @@ export class MethodTable {
   readonly #unannouncedSlots = new Map<string, MethodSlot>();
 
   /**
-   * Adds a method, or replaces its handler. `upTo` is the concurrency limit of the method's
+   * Adds a method, or replaces its handler. `serviceLimit` is the concurrency limit of the method's
    * service, or `'always'` for a method that is served even when the server is full.
    */
-  set(method: AnyMethod, open: MethodSlot['open'], upTo?: CallLimit | 'always'): void {
+  set(method: AnyMethod, open: MethodSlot['open'], serviceLimit?: CallLimit | 'always'): void {
     const slot: MethodSlot = {
       method,
       open,
-      isAlwaysTaken: upTo === 'always',
-      limit: upTo === 'always' ? undefined : upTo,
+      isAlwaysTaken: serviceLimit === 'always',
+      limit: serviceLimit === 'always' ? undefined : serviceLimit,
     };
     const existingSlot = this.#slotsByName.get(method.name);
     if (existingSlot) Object.assign(existingSlot, slot);

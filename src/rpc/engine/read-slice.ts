@@ -19,7 +19,7 @@ export class ReadSlice implements Task {
   readonly #onCaughtUp: () => void;
   /** How many bytes of input have been handled since the clock was last read. */
   #bytesSinceCheck = 0;
-  /** How many handlers have returned since this slice or input began. */
+  /** How many handlers have returned since new input arrived, or since paused input was resumed. */
   #handlerCount = 0;
   /** When the current time slice began, or undefined if no slice is being timed. */
   #sliceStartedAt: number | undefined;
@@ -80,9 +80,10 @@ export class ReadSlice implements Task {
   }
 
   /**
-   * Records that a handler has returned, and checks the time after every few handlers. If they took
-   * a whole slice, the input is paused even if no slice was being timed. A long run of slow
-   * handlers would otherwise delay the responses to pings until the peer closes the connection.
+   * Records that a handler has returned, and reads the clock after every few handlers. If those
+   * handlers together took a whole time slice, the input is paused. This applies even when the
+   * current slice is not being timed. Otherwise a long run of slow handlers would delay the
+   * responses to pings until the peer closes the connection.
    */
   recordHandlerReturn(inputAt: number): void {
     if (inputAt > this.checkedAt) this.#handlerCount = 0;

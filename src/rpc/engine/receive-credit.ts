@@ -21,9 +21,10 @@ export class ReceiveCredit {
   readonly #owner: CreditOwner;
   #windowBytes: number;
   /**
-   * Credit that has been consumed, and not yet granted to the peer again. This can be negative:
-   * pulled messages are subtracted until they are consumed, and so is the window growth that an
-   * ended stream gives back.
+   * Credit that has been consumed, and not yet granted to the peer again. Two things are subtracted
+   * from it, so it can be negative. A message that was requested with PULL is subtracted until the
+   * application consumes it. And when a stream ends, the bytes that it borrowed to grow its window
+   * are subtracted.
    */
   #ungrantedBytes = 0;
   #isPullDue = false;

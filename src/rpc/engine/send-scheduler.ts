@@ -27,8 +27,9 @@ export class SendScheduler {
   /** The size of the message that was encoded last. */
   encodedBytes = 0;
   /**
-   * Whether the peer's last grant was 0, which reports that unread messages hold all of the credit.
-   * If this is false, a lack of credit only means that the network is slow.
+   * Whether the peer's last grant of connection credit was 0 bytes. That is how the peer reports
+   * that its unread messages hold all of the credit. If this is false, a lack of credit only means
+   * that the network is slow.
    */
   isExhausted = false;
   /**

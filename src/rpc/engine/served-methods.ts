@@ -82,8 +82,10 @@ export class ServedMethods {
       ? checkCompatibility(method, served, address)
       : methodMismatch(method, served.method, address);
     if (isComparable && served.layout !== undefined) this.otherLayouts.set(method, served.layout);
-    // For a method that is called by name, the server compares the fingerprints itself. The request
-    // therefore carries the server's own fingerprint, so that a compatible method is accepted.
+    // If HELLO did not announce the method, the request names it and includes a fingerprint. The
+    // server refuses a fingerprint that differs from its own, even if the two definitions are
+    // compatible. So the client, which has just checked compatibility, sends the server's
+    // fingerprint.
     this.#methodReferences.set(
       method,
       error ??

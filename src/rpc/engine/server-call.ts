@@ -183,9 +183,9 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Handles a response or item that had to be queued. The call fails if the server holds too much
-   * unsent output and `hasUnread` says that this connection already had some. Otherwise the stall
-   * timer starts watching the client.
+   * Handles a response or stream item that had to be queued. `hasUnread` is true if this connection
+   * already had output waiting. In that case, the call fails if the server as a whole holds too
+   * much unsent output. If the call does not fail, the stall timer starts watching the client.
    */
   #onOutputQueued(hasUnread: boolean): void {
     const { admission } = this.owner;
@@ -307,10 +307,14 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Updates how much of the server's memory budget this call uses. The call stays counted as long
-   * as its handler runs, even after the connection has ended. A call that `maxServerCalls` does not
-   * limit also counts its own overhead. The handler of a client stream keeps its last message while
-   * it waits for the next one, so that message counts as waiting input, like a queued request.
+   * Updates how much of the server's memory budget this call uses. The call's metadata and its
+   * latest message count until the handler ends, even after the connection has ended.
+   *
+   * `maxServerCalls` limits only open calls that have a slot. Any other call therefore also counts
+   * a fixed overhead for the call itself.
+   *
+   * The handler of a client stream keeps its last message while it waits for the next one. That
+   * message therefore counts as waiting input, like a queued request.
    */
   recount(): void {
     const { memory } = this.owner.admission;

@@ -37,8 +37,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    */
   hasServed = false;
   /**
-   * Whether the connection carries the calls of the membership protocol, or the cluster view for a
-   * caller that is not a member. Such connections never carry the application's calls.
+   * Whether the connection is used by the cluster itself. Either it carries the membership
+   * protocol, or a caller outside the cluster uses it to get the cluster view. Such a connection
+   * never carries the application's calls.
    */
   isNodeLink = false;
   /** How many handlers of this connection are still running although their calls have ended. */
@@ -412,9 +413,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Called when a call holds input that the connection's credit does not limit: a part of a
-   * message, or a pulled message that is unread. Fails the call if memory is overdrawn, and
-   * otherwise watches it for a stall.
+   * Called when a call buffers input that the connection's flow control does not limit. That is
+   * either part of an incomplete message, or an unread message that was requested with PULL. If the
+   * server holds more than twice its memory budget, the call fails. Otherwise the stall timer
+   * starts watching the call.
    */
   #onInputHeld(call: ServerCall): void {
     if (this.admission.memory.isOverdrawn) call.failNow(this.admission.memoryFull(!call.isStarted));

@@ -226,16 +226,16 @@ export class UnfinishedMessages {
   }
 
   /**
-   * Updates the memory that is counted for a message that has begun or grown. `ahead` is how many
-   * bytes its sender may send in addition to the usual window.
+   * Updates the memory that is counted for a message that has begun or grown. `extraWindowBytes` is
+   * how many bytes its sender may send in addition to the usual window.
    */
-  count(message: UnfinishedMessage, ahead = 0): void {
+  count(message: UnfinishedMessage, extraWindowBytes = 0): void {
     if (message.list === undefined) {
       this.#messages.push(message);
       this.#queueOf(message).add(message);
       this.pullOldest();
     }
-    this.#recountBytes(message, MESSAGE_OVERHEAD_BYTES + message.message.partialBytes(ahead));
+    this.#recountBytes(message, MESSAGE_OVERHEAD_BYTES + message.message.partialBytes(extraWindowBytes));
   }
 
   /**
@@ -315,9 +315,10 @@ export class UnfinishedMessages {
       message.missedChecks = isNotStalled ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalledCallIds.push(message.callId);
     }
-    // While memory is full, only the exempt messages get credit, so a stalled one blocks all
-    // connections. In that case, fail every unfinished message of this connection. Otherwise each
-    // of them could become exempt in turn, and block the server for another timeout.
+    // While the server's memory is full, only the oldest messages across all connections (the
+    // exempt ones) get credit. If one of them stalls, it blocks every connection. In that case,
+    // fail all unfinished messages of this connection. Otherwise each of them could become the
+    // oldest in turn, and block the server for another timeout.
     return exemptMessages.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalledCallIds;
   }
 

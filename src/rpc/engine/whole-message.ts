@@ -48,11 +48,11 @@ export class MessageAssembler {
   }
 
   /**
-   * How much memory the fragments of an incomplete message use once `ahead` more bytes have
-   * arrived.
+   * Returns how much memory the fragments of an incomplete message will use once `additionalBytes`
+   * more have arrived.
    */
-  partialBytes(ahead = 0): number {
-    return Math.max(this.#receivedBytes + ahead, this.#heldBytes);
+  partialBytes(additionalBytes = 0): number {
+    return Math.max(this.#receivedBytes + additionalBytes, this.#heldBytes);
   }
 
   /** Whether a frame holds a complete message that can be passed on as it is. */

@@ -38,8 +38,9 @@ export class WindowGrowth {
       this.#startedAt = now;
       this.#readBytes = 0;
     }
-    // The receiver holds back up to half of the initial window until it has a batch to grant. The
-    // sender cannot use that half, so only the other half counts towards the target.
+    // The target is a usable window of twice the bytes read per round trip. The receiver grants
+    // credit in batches, so up to half of the initial window is unavailable to the sender. The
+    // stream needs to borrow the target minus the other, usable half.
     const wantedBytes = Math.floor(2 * bytesPerRoundTrip - settings.callCreditBytes / 2);
     const lentBytes = credit.lend(wantedBytes - this.#borrowedBytes);
     this.#borrowedBytes += lentBytes;

@@ -153,9 +153,9 @@ export type CallStatus = 'OK' | ErrorCode;
 export type CallError = Pick<RpcError, 'code'> & Partial<Pick<RpcError, 'notTaken' | 'metadata'>>;
 
 /**
- * Returns the error to report in metrics and traces for a call. A stream that its worker ended
- * because its key moved to another worker is reported as cancelled rather than failed, because that
- * is the normal way for a subscriber to change workers.
+ * Returns the error to report in metrics and traces for a call. A worker ends a stream when the
+ * stream's key moves to another worker. That is the normal way for a subscriber to change workers,
+ * so such a stream is reported as cancelled rather than failed.
  */
 export function countedError<T extends CallError | undefined>(
   { kind }: { readonly kind: string },

@@ -102,8 +102,8 @@ export interface Slots {
 export interface CallsAtWorker {
   readonly name: string;
   /**
-   * The worker's node id. Absent if this entry repeats calls that are also listed under the name of
-   * their service.
+   * The worker's node id. Absent in an entry that counts the same calls a second time, under a name
+   * other than their service's. For example, a model gateway also lists its requests by model.
    */
   readonly nodeId?: string;
   readonly count: number;

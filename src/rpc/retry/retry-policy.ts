@@ -145,7 +145,8 @@ export class RetryPolicy {
 
   /**
    * `failedBefore` lists the node ids of workers that have failed an earlier call with the same
-   * request. The call avoids these workers until it has a failed worker of its own to avoid.
+   * request. The new call avoids these workers at first. Once it has to avoid a worker because of a
+   * failure of its own, this list no longer applies.
    */
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
@@ -185,8 +186,9 @@ export class RetryPolicy {
   }
 
   /**
-   * Whether further attempts continue an earlier attempt that had sent items or whose worker shut
-   * down. A resumed stream may have no new item for a long time, even at a healthy worker.
+   * Whether the next attempt continues an earlier one instead of starting afresh. That is the case
+   * if the earlier attempt had sent items, or if its worker shut down. Such a stream may have no
+   * new item for a long time, so silence does not mean that its worker is unhealthy.
    */
   get isResumed(): boolean {
     return this.#isResumed;

@@ -153,8 +153,9 @@ export class HandlerContext implements CallContext {
    */
   #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
     const { deadlineAt, method } = this.#call;
-    // A unary call lacks a deadline only if its caller chose that, so the choice is inherited. A
-    // stream has no deadline by default, so its downstream calls must keep their default timeouts.
+    // Streams have no deadline by default, so a stream without one leaves the timeout of its
+    // downstream calls unchanged. A unary call has no deadline only if its caller asked for that,
+    // so its downstream calls inherit the choice.
     if (deadlineAt === Number.POSITIVE_INFINITY && method.kind !== 'unary') return timeoutMs;
     // The result is at least 1 ms, because 0 would mean no deadline. If the deadline has passed,
     // the aborted signal ends the downstream call.

@@ -131,14 +131,16 @@ export class ServerConnections {
   }
 
   /**
-   * Closes a connection that has carried no application calls, as soon as it is idle. A node that
-   * was killed never closes its connection, and would delay the shutdown for the whole grace
-   * period. Closing is safe, because the client has no application response to lose.
+   * During shutdown, closes a connection as soon as it is idle, without waiting for the client to
+   * close it. The client may be a node that was killed, which would delay the shutdown for the
+   * whole grace period. Use this only for a connection that has carried no application calls, so
+   * that no response to the application can be lost.
    */
   async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
     const { clock } = this.#parts.runtime;
-    // A client's first call may still be in transit, and a lost GOAWAY needs time to be
-    // retransmitted. A live client closes the connection as soon as it receives the GOAWAY.
+    // Give an ordinary client time to close the connection itself, which it does when it receives
+    // the GOAWAY. Its first call may still be in transit, and a lost GOAWAY needs time to be
+    // retransmitted.
     if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_DELIVERY_MS })) === 'done') return;
     do {
       if ((await waitFor(ended, { clock, ms: DISCONNECT_GRACE_MS })) === 'done') return;

@@ -61,8 +61,9 @@ export function holdDuringStream<T>(
   const releaseHold = holdRequests(requests);
   const streamSignal = new LazySignal(signal, { onAborted: releaseHold });
   const items = run(requests as never, streamSignal);
-  // Until the first read, `hold()` keeps the signal following the caller's signal, so that an abort
-  // closes the requests. After that, the running call listens to the signal itself.
+  // An abort of the caller's signal must close the requests, even if the stream is never read. But
+  // `streamSignal` follows the caller's signal only while it has a listener or is held. So hold it
+  // until the first read. After that, the running call listens to it.
   let isUnread = true;
   streamSignal.hold();
   const release = (): void => {

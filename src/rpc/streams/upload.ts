@@ -146,11 +146,12 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
 }
 
 /**
- * Adapts the resume options of an upload, so that the application's function receives and returns
- * the call's arguments as one object. Used by generated clients.
+ * Adapts the options `resume` and `resumeFrom` for an upload. Used by generated clients.
  *
- * `name` is the field of that object that holds the stream. `toParameters` converts the other
- * fields to `$parameters`. By default, they are sent as one object.
+ * The application's callback receives the call's arguments as one object, and returns the arguments
+ * for the resumed call in the same form. This function converts that result into an upload request.
+ * The field `name` holds the stream. `toParameters` converts the other fields to `$parameters`; by
+ * default, they are sent as one object.
  */
 export function resumingUpload<TArguments extends object, TItem>(
   { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,

@@ -73,8 +73,8 @@ class CallMessages {
   }
 
   /**
-   * Returns the call to forward to the thread, in which the request that the interceptors passed on
-   * is encoded again.
+   * Returns the call to forward to the worker thread. The interceptors work with a decoded request,
+   * but the thread needs bytes, so the request is encoded again.
    */
   async encodeCall(call: InterceptedCall): Promise<InterceptedCall> {
     if (call === this.decodedCall && this.#decodedRequest === undefined) return this.#call;

@@ -375,8 +375,8 @@ export class ServiceThread {
     const shouldReplace = silentMs >= replaceStuckAfterMs;
     if (isBlocked || shouldReplace) this.#reassignWaitingCalls();
     const runningCalls = this.#runningCalls();
-    // A call may have started just before it could be withdrawn. Its caller is still waiting, so
-    // the thread does not count as stuck.
+    // The thread may have started a new call just before the waiting calls were withdrawn. A thread
+    // is stuck only if all its running calls are cancelled, so it does not count as stuck then.
     if (runningCalls.some(({ cancelled }) => cancelled === undefined)) return;
     const methodNames = [...new Set(runningCalls.map(({ call }) => call.method.name))].join(', ');
     const logFields = { service: source.name, method: methodNames, silentMs: Math.round(silentMs) };
@@ -419,8 +419,9 @@ export class ServiceThread {
   }
 
   /**
-   * Called when a forwarded call has ended. A call that the server's thread has cancelled keeps its
-   * slot until its handler in the worker thread has ended.
+   * Called when a forwarded call has ended. If the server's thread cancelled the call, its handler
+   * may still be running in the worker thread. The call then counts against the concurrency limit
+   * until that handler ends.
    */
   #onCallEnded(relay: RelayedCall, error: RpcError | undefined): void {
     const { callId, call, context } = relay;
@@ -443,12 +444,14 @@ export class ServiceThread {
 
   /**
    * Converts the error of a forwarded call into an error that the handler itself could have thrown.
-   * The error is recreated because the server hides the errors of a handler's downstream calls from
-   * the caller, and the forwarded call would count as such a call.
+   *
+   * When a handler calls another service and that call fails, the server hides the error from the
+   * handler's caller. Forwarding to a thread looks like such a call, so its error would be hidden
+   * too. A newly created error is not hidden.
    */
   #toHandlerError(error: RpcError): RpcError {
-    // The messages are compared instead of the objects, because each call has its own copy of the
-    // connection's error.
+    // Check whether the call failed because the connection to the thread closed. Each call gets its
+    // own copy of the connection's error, so compare the error messages instead of the objects.
     if (error.message === this.#calls.connection.closed?.message)
       return peerError(
         'UNAVAILABLE',
@@ -548,8 +551,8 @@ function toEntryDataUrl(main: URL): URL {
 }
 
 /**
- * Returns the owner of the calls to a thread. It reports the state `closed`, which prevents the
- * calls from being resent.
+ * Returns a stand-in for the client that normally owns outgoing calls. A call to a thread must not
+ * be resent by the call engine, so the stand-in always reports the state `closed`.
  */
 function createCallHolder(runtime: CallEnvironment): CallHolder {
   const place = (): Promise<never> =>

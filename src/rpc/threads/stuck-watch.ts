@@ -48,8 +48,9 @@ export class StuckWatch {
   }
 
   /**
-   * Records that a call was cancelled, and starts the checks if necessary. A call that had not
-   * started does not reset the time for which the thread has been silent.
+   * Records that a call was cancelled, and starts the periodic checks if they are not running yet.
+   * The thread's silence is measured from the first cancellation. A later cancellation restarts
+   * that measurement only if its call had already started (`hasBegun`).
    */
   recordCancellation(hasBegun: boolean): void {
     if (hasBegun || this.#timer === undefined) this.#silentSince = this.#clock.now();

@@ -176,8 +176,9 @@ class ThreadCall extends HandlerCall {
   }
 
   /**
-   * Always true, so that an undecodable request is reported as a refusal. The server's thread then
-   * decides which error the original caller receives.
+   * Always true, because the direct caller here is the server's thread. A request that cannot be
+   * decoded is then reported to that thread as refused before any handler ran. The server's thread
+   * decides which error the real client receives.
    */
   protected override get callerCanTryOtherWorkers(): boolean {
     return true;

@@ -25,11 +25,11 @@ export interface ThreadPoolOptions {
  * The pool of worker threads of one service. It restarts threads that exit, and sends each call to
  * the ready thread with the fewest calls.
  *
- * While no thread is ready, calls wait. They are refused instead if the module has failed to load
- * since a thread was last ready. If a thread exits or is found blocked, the calls that it has not
- * started return to the pool and are assigned again.
+ * While no thread is ready, calls wait. If the module fails to load during that time, calls are
+ * refused instead, until a thread is ready again.
  *
- * The pool always uses the real clock, even if the server has a fake one.
+ * If a thread exits or is found blocked, the calls that it has not started return to the pool and
+ * are assigned again. The pool always uses the real clock, even if the server has a fake one.
  */
 export class ThreadPool {
   readonly #options: ThreadPoolOptions;
@@ -59,8 +59,9 @@ export class ThreadPool {
     const threads = [...this.#threads];
     if (this.#chooseThread() === undefined)
       return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
-    // A handler that awaits forever does not block its thread, but it keeps its slot. The service
-    // is stuck if such handlers hold its whole capacity.
+    // A handler that awaits forever does not block its thread, but it still counts against the
+    // service's concurrency limit. If such handlers use up the whole limit, no new call can run, so
+    // the service is stuck.
     const stuckSlotsByLimit = new Map<CallLimit, number>();
     for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls))
       if (limit) stuckSlotsByLimit.set(limit, (stuckSlotsByLimit.get(limit) ?? 0) + 1);
@@ -159,8 +160,9 @@ export class ThreadPool {
   }
 
   /**
-   * Logs an error that a thread threw during shutdown, for example from an `exit` listener. A
-   * string as the reason describes an exit without such an error.
+   * Logs an error that a thread threw during shutdown, for example from an `exit` listener. If the
+   * thread exited without throwing, `reason` is a string that describes the exit, and nothing is
+   * logged.
    */
   #logFailedExit(reason: unknown): void {
     if (typeof reason === 'string') return;

@@ -48,13 +48,16 @@ export class FrameDecoder {
    */
   #fragmentFlags = 0;
   /**
-   * The call id of the last MESSAGE frame if that frame had the flag MORE, otherwise -1. The next
-   * MESSAGE frame of that call is then known to be a fragment.
+   * Remembers which call is in the middle of a large message, so that its next MESSAGE frame is
+   * recognized as a fragment. This is the call id of the last MESSAGE frame, if that frame had the
+   * flag MORE. -1 means that the last MESSAGE frame ended its message, or that none has arrived
+   * yet.
    */
   #continuedCallId = -1;
   /**
-   * Whether `#partialFrame` holds the remainder of a fragment whose first piece was already
-   * delivered. That piece has paid the fixed credit charge per frame.
+   * Whether `#partialFrame` holds the rest of a fragment whose first piece was already delivered.
+   * Each frame costs a fixed amount of flow-control credit in addition to its payload. The first
+   * piece included that amount, so the rest must not count it again.
    */
   #isFragmentRest = false;
   /** True while the decoder is paused, and also after it was stopped. */
@@ -239,8 +242,9 @@ export class FrameDecoder {
   }
 
   /**
-   * Whether the frame that extends past the end of the chunk is a fragment, and enough of it has
-   * arrived to deliver as a first piece.
+   * Decides whether an incomplete frame at the end of the chunk can be delivered in pieces. It must
+   * be a fragment of a large message, and at least `MIN_PIECE_BYTES` of its payload must have
+   * arrived.
    */
   #canDeliverInPieces(chunk: Buffer, position: number): boolean {
     return this.#isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;

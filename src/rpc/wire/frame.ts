@@ -55,9 +55,12 @@ export const FrameType = {
   /** The server's metadata before or between the items of a stream. */
   METADATA: 12,
   /**
-   * Asks for the next message of a call whose reader is waiting, while unread messages of other
-   * calls hold all credit of the connection. The payload is two varints: the number of this call's
-   * messages that have arrived, and extra credit in bytes for the messages after the next one.
+   * Asks the sender for one call's next message, although the connection has no flow-control credit
+   * left. Unread messages of other calls can use up all that credit, and this call's reader would
+   * otherwise have to wait for them.
+   *
+   * The payload is two varints. The first is the number of this call's messages that have arrived.
+   * The second is extra credit in bytes, for the messages after the requested one.
    */
   PULL: 13,
   /**
@@ -206,9 +209,11 @@ export class FrameBuffer {
   }
 
   /**
-   * Takes a view of bytes that were encoded here and then removed by rewinding the writer, and
-   * returns them in memory that the caller may keep. If a large message fills most of the grown
-   * buffer, the caller gets that buffer without a copy, and the writer returns to a slab.
+   * Returns `bytes` in memory that the caller may keep. `bytes` is a view of data that was encoded
+   * in this buffer. The writer has since been rewound, so the next write would overwrite that data.
+   *
+   * The bytes are normally copied. A large message that fills most of the grown buffer is not: the
+   * caller gets that buffer, and the writer continues in a slab.
    */
   keep(bytes: Buffer): Buffer {
     if (this.#canShrink && bytes.length * 1.25 >= bytes.buffer.byteLength) {

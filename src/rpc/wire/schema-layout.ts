@@ -49,11 +49,12 @@ function typeText(root: unknown, shapes: string[]): string {
 }
 
 interface DetailLevel {
-  /** An enum of more strings is described as `string`. */
+  /** The most strings that are listed for an enum. A larger enum is described as `string`. */
   readonly maxLiterals: number;
   /**
-   * Whether the target of a `$ref` inside an object or a list becomes a shared shape. If false, it
-   * is described as `any`.
+   * How to describe a `$ref` inside an object or a list. If true, its target is added to the
+   * layout's list of shared types (`shapes`), and is referred to by index. If false, the `$ref` is
+   * described as `any`.
    */
   readonly hasShapes: boolean;
 }
@@ -67,21 +68,24 @@ const DETAIL_LEVELS: readonly DetailLevel[] = [
 interface ConversionScope extends DetailLevel {
   /** The document that `$ref` points into. */
   readonly root: unknown;
-  /** The number of the shape for each target of a `$ref`. */
+  /** For each target of a `$ref`, its index in the layout's list of shared types (`shapes`). */
   readonly references: Map<unknown, number>;
   readonly firstShape: number;
   /**
-   * The `$ref` targets that are currently being inlined, for detecting cycles. It is `undefined`
-   * inside an object or a list, where a target becomes a shared shape instead of being inlined.
+   * The `$ref` targets that are currently being inlined, for detecting cycles. Targets are inlined
+   * only at the top level of a message. Inside an object or a list they are referred to by index
+   * instead, and this field is `undefined`.
    */
   readonly inlinedTargets: readonly unknown[] | undefined;
 }
 
 /**
- * Converts a `$ref`, which zod writes for recursive schemas and for schemas with an id. At the top
- * level of a message, the target is inlined. Tools can then see directly whether the message has
- * fields, and never meet a cycle that consists only of references. Inside an object or a list, the
- * target becomes a shared shape.
+ * Converts a `$ref`, which zod writes for recursive schemas and for schemas with an id.
+ *
+ * At the top level of a message, the target is inlined. Tools can then see directly whether the
+ * message has fields, and never meet a cycle that consists only of references. Inside an object or
+ * a list, the target is added to the layout's list of shared types (`shapes`), and is referred to
+ * by index.
  */
 function fromReference(pointer: string, scope: ConversionScope): LayoutType {
   const { root, references, inlinedTargets } = scope;
@@ -174,9 +178,12 @@ const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
 };
 
 /**
- * Replaces with `any` the types for which tools would convert their input: lists, bytes, dates,
- * bigints and references. This is for a preprocessed schema, where the application's own function
- * reads the input first, so tools must not parse a string or wrap a value in a list.
+ * Replaces lists, bytes, dates, bigints and references with `any`, in the type of a preprocessed
+ * schema.
+ *
+ * For these types, tools such as the CLI normally convert their input: they parse a string, or wrap
+ * a value in a list. A preprocessed schema passes the input to the application's own function
+ * first, so the input must arrive unconverted.
  */
 function withoutConversions(type: LayoutType): LayoutType {
   if (type.kind === 'struct')
@@ -268,5 +275,8 @@ const LITERAL_TYPES: ReadonlySet<string> = new Set(['string', 'number', 'boolean
  * error), which together must stay within 65,536 bytes, or the server would send no layout at all.
  */
 const MAX_TYPE_TEXT_BYTES = 21_500;
-/** The bytes allowed for the index and the length prefix that precede each shape on the wire. */
+/**
+ * The bytes reserved for each shared type in a layout, in addition to its text. They hold its index
+ * and its length prefix on the wire.
+ */
 const SHAPE_HEAD_BYTES = 6;

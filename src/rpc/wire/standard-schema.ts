@@ -213,9 +213,10 @@ export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
 const SCHEMA_BY_DETAILS = new WeakMap<object, StandardSchema>();
 
 /**
- * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot give
- * its result in time. In that case, the details count as matching if they were received from a
- * server, or if `isOwn` says that this service created the error.
+ * Whether an error has details that match the schema of `codec`. This function is synchronous, so
+ * it cannot wait for the result of an asynchronous schema. With such a schema, the details count as
+ * matching if they were received from a server, or if `isOwn` says that this service created the
+ * error.
  */
 export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (error: RpcError) => boolean): boolean {
   // If the call reached no handler, the details come from RpcNet and not from the service. For
@@ -258,9 +259,9 @@ function readMessagePart(reader: ByteReader, { values }: MessagePart): unknown {
  * Gives a decoded byte array a buffer of its own. A schema can accept a `Uint8Array` as an object
  * and expose its `buffer` property, so that buffer must not contain the messages of other callers.
  *
- * An array larger than one frame comes from a reassembled message, whose buffer is not shared. Such
- * an array is copied only if it fills at most half of the buffer, so that it does not retain the
- * parts of the message that the schema drops.
+ * An array larger than one frame is already safe, because its buffer holds only its own reassembled
+ * message. It is still copied if it fills at most half of that buffer. Otherwise it would keep the
+ * rest of the message in memory, including data that the schema drops.
  */
 function isolateBytes(bytes: Uint8Array): Uint8Array {
   return bytes.length > MAX_FRAME_PAYLOAD_BYTES && bytes.length * 2 > bytes.buffer.byteLength ? bytes : bytes.slice();

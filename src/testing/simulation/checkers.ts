@@ -366,8 +366,9 @@ export class OneView {
   }
 
   /**
-   * Rebuilds the true state from each running node's own record. A cheap fingerprint, which changes
-   * whenever an instance starts, ends or announces itself, avoids needless rebuilds.
+   * Rebuilds the true state of the cluster from what each running node says about itself. The
+   * rebuild is skipped unless a node has started, ended or announced itself since the last one. A
+   * cheap fingerprint detects those changes.
    */
   #refreshActualNodes(running: readonly SimulatedNode[]): void {
     let announcementCount = 0;

@@ -156,9 +156,12 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
 }
 
 /**
- * Returns how much of a stall a real node would measure. `cluster/swim-driver.ts` detects stalls
- * with a timer that ticks every 100 ms, so the result depends on `sinceStartMs`, the time from the
- * node's start to the beginning of the stall. Returns 0 if the tick is only slightly late.
+ * Returns the duration that a real node would measure for a stall of `stallMs`. A real node has a
+ * timer that ticks every 100 ms, and measures how late the tick is (`cluster/swim-driver.ts`). It
+ * therefore misses the part of the stall before the next tick was due.
+ *
+ * `sinceStartMs` is the time from the node's start to the beginning of the stall, which determines
+ * when that tick was due. Returns 0 if the tick is only slightly late.
  */
 export function noticedStallMs(stallMs: number, sinceStartMs: number): number {
   const lateMs = stallMs + (sinceStartMs % STALL_CHECK_TICK_MS) - STALL_CHECK_TICK_MS;

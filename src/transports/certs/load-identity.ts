@@ -97,10 +97,13 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
 }
 
 /**
- * Returns the id of the node whose own certificate, as written by `rpcnet certs --node`, is in a
- * folder. Returns undefined if there is none, or if the folder has a certificate that
- * {@link loadNodeIdentity} finds without a node id. Certificates of clients and operators are
- * ignored. If any node certificate has its key in the folder, those without a key are ignored too.
+ * Finds a node's id from the certificate that `rpcnet certs --node` wrote into a folder.
+ * Certificates of clients and operators are ignored. If some node certificates have their key in
+ * the folder, only those are considered.
+ *
+ * Returns undefined if the folder has no node certificate. Also returns undefined if the folder has
+ * `tls.crt` or the certificate for all nodes, because {@link loadNodeIdentity} finds those without
+ * a node id.
  * @throws RpcError `INVALID_ARGUMENT` if the folder has the certificates of several nodes, and as
  * {@link loadIdentity}
  */

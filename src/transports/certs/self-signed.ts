@@ -4,9 +4,12 @@ import { parseCertificates } from './pem.ts';
 
 /**
  * Returns whether a certificate is signed with its own key. Such a certificate is its own
- * authority. A side that has it as `ca`, or as `cert` without a `ca`, trusts a peer that presents
- * exactly this certificate, whatever names it contains. Checking the names would add no security,
- * because the holder of the key could sign a certificate for any name.
+ * authority.
+ *
+ * A server or client trusts a self-signed certificate that is in its `ca`. If it has no `ca`, it
+ * trusts its own self-signed `cert`. A peer that presents exactly that certificate is accepted,
+ * whatever names the certificate contains. Checking the names would add no security, because the
+ * holder of the key could sign a certificate for any name.
  */
 export function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.issuer === certificate.subject && certificate.verify(certificate.publicKey);

@@ -144,8 +144,8 @@ interface TlsAlert {
   /** Explains the alert when the local client raised it while checking the server's certificate. */
   explain(target: DialTarget): string;
   /**
-   * Explains the alert when the server raised it about the client's certificate, if the cause is
-   * certain.
+   * The explanation to show when the server sends this alert to refuse the client's certificate.
+   * Set only for alerts that have one certain cause.
    */
   readonly clientCertificateProblem?: string;
 }

@@ -52,7 +52,8 @@ function createSession(server: string, { identity, alpn, idleTimeoutMs }: Checke
   try {
     return { identity: new QuicIdentity(options), expiresAt };
   } catch (cause) {
-    // With this code, a client may still fall back to TLS.
+    // The error code `FAILED_PRECONDITION` lets a client still fall back to TLS, whereas
+    // `INVALID_ARGUMENT` would end the attempt to connect.
     throw identityError(cause, 'FAILED_PRECONDITION');
   }
 }

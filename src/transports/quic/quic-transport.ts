@@ -36,9 +36,10 @@ import { pinsOf, QuicSessions } from './quic-sessions.ts';
  * QUIC stream. All client connections of a process share one UDP socket per address family, and all
  * connections of a server share its port. No connection needs a thread.
  *
- * Set `hasFallback` if TLS is tried when QUIC fails. The transport then uses no binary that is
- * untested on this platform, connecting fails at the first report of a closed port, and a server
- * that cannot use its renewed certificate refuses new QUIC connections.
+ * Set `hasFallback` if TLS is tried when QUIC fails. The transport then gives up on QUIC sooner:
+ * - It does not load a binary that is untested on this platform.
+ * - A client stops connecting at the first report of a closed port.
+ * - A server refuses new QUIC connections if QUIC cannot use its renewed certificate.
  */
 export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean | undefined } = {}): Transport {
   const identities = new CheckedIdentities();

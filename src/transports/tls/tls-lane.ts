@@ -13,19 +13,25 @@ export class TlsLane implements Lane {
   readonly #now: () => number;
   #handler: LaneHandler | undefined;
   /**
-   * The writes that have not been passed to the socket yet. Node.js copies all writes that are
-   * pending in a socket into one buffer. To avoid that copy, writes with a lender, which are large,
-   * wait here until the socket is idle. All later writes wait behind them to keep the order.
+   * The writes that have not been passed to the socket yet. A write with a `lender` is a large one
+   * whose memory is borrowed until the socket has written it.
+   *
+   * Node.js copies all writes that are pending in a socket into one buffer. To avoid copying a
+   * large write, it waits here until the socket is idle. All later writes wait behind it to keep
+   * the order.
    */
   readonly #waitingWrites = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
   /**
-   * The small writes that follow those in `#waitingWrites`, joined into one buffer. A peer that
-   * does not read can cause 150,000 small writes, and Node.js would run all their callbacks at
-   * once.
+   * Small writes that are waiting to be sent, joined into one buffer. They are sent after the
+   * writes in `#waitingWrites`. If the peer stops reading, 150,000 small writes can pile up.
+   * Without joining, Node.js would later run all their callbacks at once.
    */
   #joinedSmallWrites: ByteWriter | undefined;
   #waitingBytes = 0;
-  /** How many writes the socket has not finished, and the lender of the oldest write's memory. */
+  /**
+   * How many writes the socket has not finished. If the oldest of them uses borrowed memory,
+   * `#lender` is the owner of that memory, and is notified when the write has finished.
+   */
   #unfinishedWrites = 0;
   #lender: MemoryLender | undefined;
   /** Whether `write` has returned false, so that the handler is waiting for `onDrain`. */

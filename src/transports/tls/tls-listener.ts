@@ -86,7 +86,11 @@ class TlsListener implements Listener {
   /** All open sockets, including those in a handshake and those that are closing. */
   readonly #sockets = new Set<Socket>();
   readonly #countsPerAddress = new AddressCounts();
-  /** Replaces the server's context for clients that send a server name. */
+  /**
+   * The TLS context for clients that send a server name (SNI). It trusts the certificates in `ca`
+   * even without their issuers, which Node.js allows only in such a context. If undefined, the
+   * server's default context is used.
+   */
   #sniContext: SecureContext | undefined;
   #address = '';
   #closePromise: Promise<void> | undefined;

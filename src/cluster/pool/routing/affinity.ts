@@ -208,30 +208,31 @@ export class AffinityChoice {
 }
 
 /**
- * Returns the key that determines a prompt's affinity target. A plain text has no key of its own,
- * so it uses the hash of its first prefix that is longer than `common`, the number of bytes that
- * all prompts share (such as a system prompt).
+ * Returns the key that is hashed to choose a prompt's preferred worker (its affinity target). A
+ * plain text has no key of its own. It uses the hash of its first prefix that is longer than
+ * `commonLength`. That is the number of bytes that all prompts share, such as a system prompt.
  */
 function promptKeyHash({ key, prefixes, whole }: Prompt, commonLength: number): number {
   return key ?? (prefixes.find(({ length }) => length > commonLength) ?? whole).hash;
 }
 
 /**
- * Whether another caller seems to have sent the previous turn of this conversation, because this
- * caller has sent less of the prompt to any worker than that turn contained.
+ * Whether another caller seems to have sent the previous turn of this conversation. The sign is
+ * that no worker has received the whole previous turn from this caller. The conversation then moves
+ * to the worker that its key selects.
  *
- * A client that drops its oldest messages looks the same, but its key, and so its affinity target,
- * changes with every turn. The second condition keeps such a client from being moved each time,
- * which would lose the cache of its system prompt.
+ * A client that drops its oldest messages shows the same sign. But its key changes with every turn,
+ * so it would move every time and lose the cache of its system prompt. The result is therefore true
+ * only if the message behind the key was sent before, or if the move loses few cached bytes.
  */
 function hasMissedPreviousTurn(
   { earlierLength, keyEnd = 0 }: Prompt,
-  longest: number,
+  longestCached: number,
   bytesLostAtTarget: number,
 ): boolean {
   return (
-    longest < Math.min(earlierLength, MAX_PROMPT_BYTES) &&
-    (longest >= keyEnd || bytesLostAtTarget < Math.max(ACCEPTABLE_LOSS_BYTES, earlierLength - longest))
+    longestCached < Math.min(earlierLength, MAX_PROMPT_BYTES) &&
+    (longestCached >= keyEnd || bytesLostAtTarget < Math.max(ACCEPTABLE_LOSS_BYTES, earlierLength - longestCached))
   );
 }
 
@@ -261,9 +262,12 @@ class RecentCalls {
   readonly #offeredByRank = new Float32Array(KEY_RANK_COUNT);
 
   /**
-   * Counts a call whose key has this rank, and returns whether the worker should accept it. The
-   * worker's `limit` of calls is given to whole ranks, the lowest first, skipping any rank that
-   * does not fit. The call is accepted if all calls of its rank fit into what remains.
+   * Counts a call, and returns whether the worker should accept it. `rank` is a small number
+   * derived from the call's key. The worker should get at most `limit` of the recent calls.
+   *
+   * Each rank is accepted or refused as a whole, starting with the lowest. For example, with a
+   * limit of 10 and ranks that have 6, 5 and 3 calls, the first and third rank are accepted. The
+   * second does not fit.
    */
   offer(rank: number, limit: number): boolean {
     let callsLeft = limit;
@@ -288,9 +292,9 @@ class RecentCalls {
  */
 const MAX_LOAD_FACTOR = 1.15;
 /**
- * The workers count as shared with other callers when their total cost is below this fraction of
- * their calls in flight. A call of another caller adds only half to the cost, so this threshold is
- * reached when other callers make over a quarter of all calls.
+ * Detects that other callers use the same workers. A call of this caller adds 1 to a worker's cost,
+ * and a call of another caller adds 0.5. So the total cost falls below this fraction of the calls
+ * in flight when other callers make over a quarter of all calls.
  */
 const MIN_UNSHARED_COST_RATIO = 7 / 8;
 /**
@@ -299,8 +303,9 @@ const MIN_UNSHARED_COST_RATIO = 7 / 8;
  */
 const CACHED_BYTE_COST = 0.15;
 /**
- * The advantage of a prompt's affinity target: up to this many of the target's calls in flight are
- * left out of its score, in proportion to how much of the prompt is cached.
+ * Favors the worker that a prompt's key selects (the affinity target). The target is scored as if
+ * it had up to this many fewer calls in flight. The discount is proportional to the cached share of
+ * the prompt.
  */
 const TARGET_DISCOUNT_CALLS = 5;
 /**

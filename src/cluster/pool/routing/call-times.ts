@@ -29,9 +29,11 @@ export class CallTimes {
   }
 
   /**
-   * The 95th percentile of the total time that a stream's reader waits after the first item, in
-   * milliseconds. Until enough streams have ended, it is `MIN_OVERDUE_MS`, not Infinity: if readers
-   * leave every stream early, there will never be enough samples.
+   * How long a stream may usually take after its first item, in milliseconds. This is the 95th
+   * percentile of the total time that readers spend waiting for the later items.
+   *
+   * Until enough streams have ended, the value is `MIN_OVERDUE_MS`. Infinity would not do, because
+   * there are never enough samples if readers leave every stream early.
    */
   get streamMs(): number {
     const { value } = this.#streamTimeQuantile;
@@ -41,10 +43,10 @@ export class CallTimes {
   /**
    * Records that a worker with `inFlight` calls responded to one of them after `ms` milliseconds.
    *
-   * Each response that is not overdue adds one to the worker's allowance of overdue calls. The
-   * allowance is capped at a small number plus the calls in flight. The calls in flight are added
-   * because, when many calls start together, the short ones end first, and then all the long ones
-   * become overdue in a row.
+   * Each worker has an allowance, which is the number of overdue calls that are tolerated before
+   * they count as failures. Each timely response adds one to it, up to a small number plus
+   * `inFlight`. A busy worker needs the higher cap: when many calls start together, the short ones
+   * end first, and then all the long ones become overdue in a row.
    */
   recordWorkerResponse(nodeId: string, ms: number, inFlight: number): void {
     this.#longestTimes.record(nodeId, ms);

@@ -36,9 +36,9 @@ export class CandidatePools {
   }
 
   /**
-   * Returns an object that is shared by all pools that currently have the same workers, so that
-   * statistics can be kept for that set of workers. A pool keeps its group object when workers join
-   * or leave, unless the pools of the group then no longer have the same workers.
+   * Returns the pool's group: an object that all pools with the same workers share, so that they
+   * can share statistics. A group survives when workers join or leave. It is split only if its
+   * pools then have different workers.
    */
   groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
@@ -138,9 +138,9 @@ export class CandidatePool {
   }
 
   /**
-   * The workers among which the service's keys are distributed: the members that are ready. A
-   * worker that does not announce its services may lack this service, so such workers count only if
-   * no worker of the pool announces any.
+   * The workers among which the service's keys are distributed: the members that are ready. If some
+   * workers of the pool announce their services, only those count, because the others may lack this
+   * service.
    */
   get owners(): readonly LiveWorker[] {
     if (this.#ownerCandidates !== undefined) return this.#ownerCandidates;

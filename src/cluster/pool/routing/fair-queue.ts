@@ -247,7 +247,10 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
   /** The requeued items, sorted so that the oldest is last. */
   readonly #requeuedItems: T[] = [];
   readonly #newItems = new LinkedList<T>();
-  /** The first item of `#new` that has not been passed over. The cursor only moves forward. */
+  /**
+   * The first item of `#newItems` that has not been passed over for waiting too long. This cursor
+   * only moves forward.
+   */
   #nextNewItem: T | undefined;
 
   /**
@@ -270,12 +273,12 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
   }
 
   /**
-   * Returns the first item that is passed over by neither this tenant's limit nor the `shared`
-   * limit of its priority.
+   * Returns the next item to serve, passing over items that have waited too long. Two wait limits
+   * apply: this tenant's own, and `sharedLimit`, which covers all tenants of this priority.
    */
-  peek(now: number, shared: LearnedLimit): T | undefined {
+  peek(now: number, sharedLimit: LearnedLimit): T | undefined {
     const isEligible = ({ startedAt }: T): boolean =>
-      !this.limit.passesOver(now - startedAt) && !shared.passesOver(now - startedAt);
+      !this.limit.passesOver(now - startedAt) && !sharedLimit.passesOver(now - startedAt);
     // Check the oldest items first. An item is eligible while its age is within the limits, and
     // becomes eligible again when it is so old that it would otherwise starve.
     for (const item of [
@@ -289,8 +292,8 @@ class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue
   }
 
   /**
-   * Yields the requeued items, oldest first, and then the other items. With `upcoming`, those other
-   * items that have been passed over are omitted.
+   * Yields the requeued items, oldest first, and then the newly arrived items. With `upcoming`, it
+   * omits the newly arrived items that were passed over for waiting too long.
    */
   *items(which: 'all' | 'upcoming'): Generator<T> {
     for (let index = this.#requeuedItems.length - 1; index >= 0; index--) yield this.#requeuedItems[index] as T;

@@ -43,8 +43,9 @@ export class LearnedLimit {
     const ageMs = now - startedAt;
     this.#giveUpAgeMs = Math.max(ageMs, this.#giveUpAgeMs * GIVE_UP_AGE_DECAY);
     this.#forgetAt = now + FORGET_AFTER_FACTOR * this.#giveUpAgeMs;
-    // A lower limit would not have saved a call whose caller left much earlier than the others do,
-    // or a call that had exceeded the limit already.
+    // Lower the limit only if a lower limit could have saved this call. It could not if the caller
+    // gave up much earlier than other callers do, or if the call had already waited longer than the
+    // limit.
     const hasLeftEarly = ageMs < Math.min(this.#limitFactor, EARLY_LEAVE_FACTOR) * this.#giveUpAgeMs;
     if (hasLeftEarly || waitedMs > this.#limitFactor * this.#giveUpAgeMs || !this.#hasQueueMoved) return;
     this.#limitFactor *= LIMIT_DECREASE_FACTOR;
@@ -65,14 +66,20 @@ export class LearnedLimit {
   }
 }
 
-/** The limit starts so high that five losses in a row do not activate it. */
+/**
+ * The initial and highest wait limit, as a multiple of the age at which callers give up. It is so
+ * high that the queue still serves calls in order after five callers in a row have given up.
+ */
 const MAX_LIMIT_FACTOR = 3.5;
 /**
  * A call that reaches this multiple of the usual give-up age is no longer passed over. Its caller
  * evidently waits longer than the others, and the call must not starve.
  */
 const STARVATION_FACTOR = 1.5;
-/** The limit is forgotten after this many give-up ages without a loss. */
+/**
+ * The limit is forgotten when no caller has given up for a while: for this many times the age at
+ * which callers usually give up.
+ */
 const FORGET_AFTER_FACTOR = 10;
 const EARLY_LEAVE_FACTOR = 0.8;
 const GIVE_UP_AGE_DECAY = 0.98;
@@ -82,5 +89,8 @@ const LIMIT_DECREASE_FACTOR = 0.85;
  * higher limit wastes about one call in a hundred.
  */
 const LIMIT_INCREASE_STEP = 0.001;
-/** While the limit is not active, about eight dequeued calls make up for one loss. */
+/**
+ * How much each dequeued call raises a limit that is not active yet. About eight dequeued calls
+ * undo the decrease from one caller that gave up.
+ */
 const INACTIVE_INCREASE_STEP = 0.05;

@@ -114,9 +114,10 @@ export class SentPrompts {
   }
 
   /**
-   * Estimates the length of the prefix that many conversations share, such as a system prompt. That
-   * is the prefix that a new conversation shares with the previous prompt, or the point at which at
-   * least three recent prompts diverge from this one.
+   * Estimates the length of the prefix that many conversations share, such as a system prompt. The
+   * estimate is the longer of these two:
+   * - If this prompt starts a new conversation, the prefix that it shares with the previous prompt.
+   * - A prefix at whose end at least three recent prompts diverge from this prompt.
    */
   sharedPrefixLength(prompt: Prompt): number {
     const isNewPrompt = prompt.earlierLength === 0;

@@ -30,9 +30,10 @@ export class ServiceWorkers {
   }
 
   /**
-   * Returns the candidates as a strategy should compare them: with their capacity for this service,
-   * and with a cost that is the used share of that capacity. Calls of other services only break
-   * ties. When a built-in strategy chooses by affinity, those calls do not count at all.
+   * Returns the candidates with the capacity and cost that apply to this service, for a strategy to
+   * compare. The cost is the share of that capacity that is in use. Calls of other services only
+   * break ties. If `isByAffinity` is true, a built-in strategy chooses by affinity, and calls of
+   * other services do not count at all.
    */
   weigh(candidates: readonly LiveWorker[], loads: WorkerLoads, isByAffinity: boolean): readonly LiveWorker[] {
     if (this.#weightedWorkers.size === 0) return candidates;

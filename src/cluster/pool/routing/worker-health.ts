@@ -162,8 +162,9 @@ export class WorkerHealth {
     const { startedAt, peers = this.#allWorkers } = call;
     const record = this.#recordOf(nodeId);
     record.wasLate = call.lateAfterMs !== undefined;
-    // While the worker is ejected, keep the largest set of peers. A call that only this worker
-    // could take gives no basis for comparing it with the others.
+    // Remember the peers, the workers that could have taken the call, in order to check later
+    // whether they are failing too. While the worker is ejected, keep the largest such set, because
+    // a call that only this worker could take leaves no worker to compare it with.
     if (record.ejectionMs === 0 || peers.size >= record.peers.size) record.peers = peers;
     this.#nextChangeAt = now;
     if (record.ejectionMs === 0) {
@@ -248,8 +249,8 @@ export class WorkerHealth {
   }
 
   /**
-   * Whether an ejected worker returned so recently that this slow call may be a side effect of that
-   * ejection: the call's worker may still be working off the extra calls that it received.
+   * While one worker is ejected, the others get its calls, and may stay slow for a while after it
+   * returns. Returns whether an ejection ended so recently that it may explain this slow call.
    */
   #isInRecoveryPeriod({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
     return now - this.#lastRecoveryAt < RECOVERY_PERIOD_FACTOR * lateAfterMs;
@@ -328,15 +329,16 @@ class HealthRecord {
   /** The length of the current ejection, or 0 while the worker is trusted. */
   ejectionMs = 0;
   /**
-   * How long a probe of the half-open worker blocks other calls. It becomes 0 once a probe has
-   * lasted that long without failing, unless it is at its maximum.
+   * For how many milliseconds a probe call keeps other calls away from the half-open worker. If a
+   * probe lasts that long without failing, this becomes 0, and other calls may go to the worker. A
+   * value of `MAX_PROBE_MS` is not reset in this way.
    */
   probeMs = 0;
   /** The time until which the probe in flight blocks other calls to the half-open worker. */
   probingUntil = Number.NEGATIVE_INFINITY;
   /**
-   * The time at which the half-open worker becomes trusted because a probe stream has delivered an
-   * item, unless the worker is ejected again before then.
+   * When a probe stream delivers its first item, this is set to the time at which the half-open
+   * worker will be trusted again. A new ejection cancels that. Infinity if no such time is set.
    */
   trustedAt = Number.POSITIVE_INFINITY;
   #lastEjectionMs = 0;

@@ -31,14 +31,15 @@ export class WorkerLoad {
   restarts = 0;
   #epoch: number | undefined;
   /**
-   * The number of recent assignments, which are choices of this worker that were not followed by a
-   * call from this process. Each counts as a call for a while: see `WorkerLoads`.
+   * How often this process has recently chosen the worker without calling it, for example on behalf
+   * of another program. Each such "assignment" counts as a call for a while: see `WorkerLoads`.
    */
   assigned = 0;
   reported = 0;
   /**
-   * The calls from other clients in the last report, minus `assigned`. The subtraction avoids
-   * counting a call twice, because an assignment usually leads to a call from another client.
+   * The calls from other clients in the worker's last report, minus `assigned`. When this process
+   * chooses the worker for another client, that client's call also appears in the report. The
+   * subtraction avoids counting the call twice.
    */
   unexplained = 0;
   /** The number of calls from other clients in the last report. */

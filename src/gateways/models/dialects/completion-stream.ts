@@ -321,9 +321,9 @@ export class CompletionStream implements StreamReader {
         overlapLength++;
       resumePoint.sentWhitespace =
         overlapLength === content.length ? resumePoint.sentWhitespace.slice(overlapLength) : '';
-      // If `max_tokens` was already reached, the new server's text is dropped. The server was asked
-      // anyway because only its response contains the usage, and a request cannot ask for zero
-      // tokens.
+      // The previous server may have failed just after it reached `max_tokens`. A new server is
+      // still asked, because only a finished response reports the token usage. A request cannot ask
+      // for zero tokens, so this server generates surplus text, which is dropped here.
       Object.assign(isObject(choice.delta) ? delta : choice, {
         [isObject(choice.delta) ? 'content' : 'text']: resumePoint.hasReachedMaxTokens
           ? ''

@@ -15,7 +15,10 @@ export class JsonBody {
   readonly #memberRanges = new Map<string, ByteRange>();
   /** The edits that replace long strings and long lists of token ids with short placeholders. */
   readonly #shorteningEdits: ByteEdit[] = [];
-  /** The offsets of the commas that separate the items within the values of top-level members. */
+  /**
+   * The offsets of the commas one level below the top-level members, such as the commas between the
+   * items of `messages`.
+   */
   readonly #commaOffsets: number[] = [];
   /** The offset of the object's closing brace. */
   #closingBraceOffset = 0;
@@ -53,8 +56,8 @@ export class JsonBody {
     while (isSpace(this.bytes[start])) start++;
     if (this.bytes[start] !== OPEN_BRACKET && this.bytes[start] !== QUOTE) return undefined;
     for (end--; isSpace(this.bytes[end]); ) end--;
-    // Whitespace before the closing bracket is dropped, so that the result is a prefix of the same
-    // list with further items.
+    // Whitespace before the closing bracket is dropped, so that `[1, 2 ]` becomes `[1, 2`. The
+    // result is then a prefix of a longer list, such as `[1, 2, 3 ]`.
     while (this.bytes[start] === OPEN_BRACKET && isSpace(this.bytes[end - 1])) end--;
     return this.bytes.subarray(start, end);
   }

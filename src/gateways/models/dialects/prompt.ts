@@ -52,9 +52,9 @@ export function readPrompt(
   const isQuestion = (_: unknown, at: number): boolean =>
     !replyFlags[at] && replyFlags[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';
   const [firstQuestion, lastQuestion] = [replyFlags.findIndex(isQuestion), replyFlags.findLastIndex(isQuestion)];
-  // The previous turn's server is not expected to have the whole of that turn's question in its
-  // cache, because clients edit a question once it is no longer the newest. For example, they
-  // remove the search results that they had inserted.
+  // The server of the previous turn probably has the conversation in its cache, but perhaps not all
+  // of that turn's question. Clients edit a question once it is no longer the newest, for example
+  // to remove search results that they had inserted. So find where that question starts and ends.
   const [start = 0, end = 0] = lastQuestion < 0 ? [] : endOffsets.slice(lastQuestion);
   const earlierLength = firstQuestion === lastQuestion ? (start + end) / 2 : start;
   const minCacheLength = lastQuestion < 0 ? MIN_CACHE_BYTES : 0;

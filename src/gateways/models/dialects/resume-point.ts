@@ -119,10 +119,12 @@ export function joinUsage(usage: JsonObject, resumePoint: ResumePoint): JsonObje
 }
 
 /**
- * Returns the length of the client's own prompt, given the prompt length that a resuming server has
- * reported, which includes the output of earlier servers. If the reported length does not exceed
- * that output, the server's chat template must have dropped the reasoning, so only the text is
+ * Returns the length of the client's own prompt, in tokens. `reported` is the prompt length
+ * according to a resuming server. It includes the output of earlier servers, so that output is
  * subtracted.
+ *
+ * If this would leave nothing, the server's chat template must have dropped the earlier reasoning.
+ * Only the tokens of the earlier text are subtracted then.
  */
 export function clientsPromptTokens(reported: number, { tokens, reasoningTokens }: ResumePoint): number {
   return reported > tokens ? reported - tokens : Math.max(0, reported - tokens + reasoningTokens);

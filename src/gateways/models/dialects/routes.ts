@@ -77,8 +77,9 @@ export function expandPaths(paths: readonly string[]): readonly string[] {
 }
 
 /**
- * Whether the path is that of chats, completions or embeddings. These three routes go only to
- * servers that have models, so workers never announce them in a path tag.
+ * Whether the path is that of chats, completions or embeddings. Requests for these three routes go
+ * only to servers that have models. So a worker does not list these paths in its gossip tags, as it
+ * does for other paths that it explicitly exposes.
  */
 export function needsModels(path: string): boolean {
   return INFERENCE_ROUTES.get(path)?.dialect === COMPLETIONS_DIALECT;

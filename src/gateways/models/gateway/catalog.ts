@@ -41,9 +41,12 @@ export interface PathPool {
 }
 
 /**
- * The models and paths that the gateway's options declare, which the gateway accepts even before a
- * server offers them. If a model's `ownName` differs from its `name`, that model is renamed for
- * every server. The original name then stays available only if it is declared too.
+ * The models and paths that the gateway's options declare. The gateway accepts requests for them
+ * even before a server offers them.
+ *
+ * A declared model can be a renaming: with `name: 'chat'` and `ownName: 'llama3'`, clients see the
+ * `llama3` of every server as `chat`. They can still ask for `llama3` only if that name is declared
+ * too.
  */
 export interface Declared {
   readonly models: readonly ListedModel[];
@@ -91,8 +94,8 @@ export class Catalog {
       const { tags } = event.kind === 'workerUpdated' ? event.previous : event.worker;
       const offers = this.#offersOf(tags);
       const key = JSON.stringify([offers.models.map(({ name }) => name), offers.paths, isMainServer(tags)]);
-      // A server that is not ready and lists no models is not remembered, because it may have
-      // models that it has not listed yet.
+      // Remember what the worker offered, if it has models or is ready. Otherwise its empty model
+      // list may only mean that the server has not listed its models yet.
       if (offers.models.length > 0 || isServing(tags, MODEL_SERVICE))
         keepRecent(this.#pastOffers, { key, value: { offers, tags, seenAt: clock.now() }, limit: MAX_CACHE_ENTRIES });
       this.#currentOffers = undefined;

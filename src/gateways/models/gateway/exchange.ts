@@ -120,8 +120,8 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
     this.#responseParts.next().then(this.#onPart, this.#onError);
     const { clock, stallMs } = this.#settings;
     const progress = this.#reader?.progress ?? 0;
-    // After any progress, the stall timeout restarts when the next read begins, so that the time
-    // that a slow client takes between two reads does not count against the server.
+    // If the server has made progress, the stall timeout restarts here, at the start of the next
+    // read. A slow client delays that read, and the delay must not count against the server.
     if (stallMs > 0 && progress !== this.#lastProgress) this.#lastProgressAt = clock.now();
     this.#lastProgress = progress;
     if (this.#timer === undefined && (stallMs > 0 || this.#reader?.isHolding || this.#reader?.isComplete))

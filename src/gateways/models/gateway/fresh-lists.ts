@@ -13,8 +13,9 @@ export class FreshLists {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
   /**
-   * The next round of requests, which has not started yet. New callers share this round instead of
-   * a running one, which may have asked before their model was loaded.
+   * The next round of requests to the servers, which has not started yet. New callers all wait for
+   * this round. A round that is already running is of no use to them, because it may have asked a
+   * server just before the wanted model was loaded.
    */
   #nextRound: Promise<void> | undefined;
   #roundStartedAt: number = Number.NEGATIVE_INFINITY;

@@ -90,9 +90,9 @@ export class GatewayHttp {
   }
 
   /**
-   * Whether the model server, instead of the gateway, handles CORS for this request. That is the
-   * case only if the gateway has no API keys, and a server exposes the path, which is not an
-   * inference route.
+   * Whether the model server, instead of the gateway, handles CORS for this request. Three
+   * conditions must hold: the gateway has no API keys, the path is not an inference route, and a
+   * server explicitly exposes the path.
    */
   #serverHandlesCors({ url = '' }: IncomingMessage): boolean {
     const [path = ''] = url.split('?', 1);
@@ -109,9 +109,9 @@ export class GatewayHttp {
     if (isPreflight(request))
       return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
-    // If a model server exposes `/health` itself, the request goes to that server. The exception is
-    // a request without an `Authorization` header to a gateway that requires a key, which is
-    // treated as a probe of the gateway.
+    // If a model server exposes `/health` itself, the request normally goes to that server. But if
+    // the gateway requires an API key, a request without an `Authorization` header is treated as a
+    // probe of the gateway, and the gateway responds itself.
     const isPassedToServer =
       this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
     return isPassedToServer ? undefined : jsonResponse(200, { status: 'ok' });

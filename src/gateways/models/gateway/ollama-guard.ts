@@ -98,7 +98,9 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     const hasName = ({ name }: JsonObject): boolean => modelKeyOf(String(name)) === modelKeyOf(model);
     const loadedModels = (await this.#listModels('/api/ps')) ?? [];
     if (loadedModels.length === 0 || loadedModels.some(hasName)) return loadedModels.find(hasName);
-    // A copy made by `ollama cp` has the same digest, even after its name has been deleted.
+    // The model may be loaded under another name. A copy made by `ollama cp` has the same digest as
+    // the original, so compare the digests. This works even if the other name has since been
+    // deleted.
     const digest = (await this.#listModels('/api/tags'))?.find(hasName)?.digest;
     const sameDigestModel = loadedModels.find((entry) => digest !== undefined && entry.digest === digest);
     if (sameDigestModel !== undefined) return sameDigestModel;

@@ -86,19 +86,21 @@ class PoolFetch {
   }
 
   /** Sends the request, and follows redirects as section 4.4 of the Fetch Standard specifies. */
-  async fetch(first: Request): Promise<Response> {
-    for (let request = first, redirectCount = 0; ; redirectCount++) {
+  async fetch(firstRequest: Request): Promise<Response> {
+    for (let request = firstRequest, redirectCount = 0; ; redirectCount++) {
       const sentChunks: Uint8Array[] = [];
       const response = await this.#send(request, sentChunks);
       const location =
-        REDIRECT_STATUSES.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
+        REDIRECT_STATUSES.has(response.status) && firstRequest.redirect !== 'manual'
+          ? response.headers.get('location')
+          : null;
       if (location === null)
         return Object.defineProperties(response, {
           url: { value: request.url },
           redirected: { value: redirectCount > 0 },
         });
       await response.body?.cancel();
-      if (first.redirect === 'error' || redirectCount === MAX_REDIRECTS)
+      if (firstRequest.redirect === 'error' || redirectCount === MAX_REDIRECTS)
         throw new TypeError(
           `fetch failed: ${request.url} redirects to ${location}${redirectCount > 0 ? `, after ${redirectCount} redirects` : ''}`,
         );
@@ -107,7 +109,7 @@ class PoolFetch {
         status: response.status,
         sent: sentChunks,
       });
-      if (new URL(request.url).origin !== new URL(first.url).origin) return fetch(request);
+      if (new URL(request.url).origin !== new URL(firstRequest.url).origin) return fetch(request);
     }
   }
 

@@ -122,8 +122,9 @@ export class PoolRequest {
   /** The reader of the response that was most recently passed on to the client. */
   #reader: ResponseReader | undefined;
   /**
-   * The reader of the last server that has sent content. A stream that has no content yet can still
-   * turn out to be a refusal (a 4xx error event).
+   * The reader of the last server that has sent generated content. Undefined while no server has
+   * done so. Until then, a stream that has started can still turn out to be a refusal (a 4xx error
+   * event).
    */
   #contentReader: ResponseReader | undefined;
   #lastFailure: RpcError | undefined;
@@ -273,9 +274,10 @@ export class PoolRequest {
   }
 
   /**
-   * Returns the servers that the client's next retry should avoid. If a server has now failed this
-   * prompt a second time, the retries have already been through all servers, so only the servers
-   * that failed this time are returned.
+   * Returns the servers that the client's next retry should avoid. Normally these are all servers
+   * that have failed this prompt, now or in earlier requests. If one of them has now failed it a
+   * second time, the retries have been through all servers. The list then starts afresh, with only
+   * the servers that failed this time.
    */
   #failedServers(): readonly string[] {
     const latestFailedIds = [...(this.#retryPolicy.failedWorkers?.keys() ?? [])];
@@ -490,8 +492,8 @@ function haveSlotlessMethod(servers: readonly Worker[]): boolean {
 }
 
 /**
- * Whether the worker itself, and not a model server behind it, has rejected the request:
- * `serveModel` because of invalid parameters, or a sidecar because of the size.
+ * Whether the worker itself has rejected the request, before it reached a model. A `serveModel`
+ * worker does so for invalid parameters, and a sidecar for a request that is too large.
  */
 function isWorkersRefusal({ code, retryable }: RpcError): boolean {
   return code === 'INVALID_ARGUMENT' || (code === 'RESOURCE_EXHAUSTED' && !retryable);

@@ -22,8 +22,9 @@ export interface RefusedRequest {
   readonly expectsMain: () => boolean;
   readonly isOllama: (worker: Worker) => boolean;
   /**
-   * The node ids of the servers that have accepted a request whose content another server had
-   * refused, with the most recent server last. All requests share this set.
+   * The node ids of servers that have proved more tolerant than others, with the most recent last.
+   * A server is added when it accepts a request that another server refused for its content, such
+   * as a long prompt. All requests share this set.
    */
   readonly acceptingServers: Set<string>;
 }
@@ -38,9 +39,10 @@ export interface ServerRefusal {
 /**
  * Tracks the refusals of one request, and applies these rules:
  *
- * - Each ready server is tried once. After the second refusal, the request waits for a free slot
- *   only one more time. It keeps waiting only if it has not yet tried a fallback server, or a
- *   server that is known to accept requests which others refuse.
+ * - Each ready server is tried once.
+ * - After its second refusal, the request waits for a free slot only one more time. The limit is
+ *   lifted while a promising server is still untried. That is a fallback server, or a server that
+ *   has accepted requests which others refused.
  * - Ollama silently truncates a prompt that is too long. So if another kind of server has refused
  *   the request's content, Ollama's context length is checked first.
  * - A refusal by a fallback server does not affect how the main servers are tried.
@@ -48,8 +50,8 @@ export interface ServerRefusal {
 export class Refusals {
   readonly #request: RefusedRequest;
   /**
-   * The refusals since a server last accepted the request. A resumed stream is accepted more than
-   * once.
+   * The refusals since a server last accepted the request. A request can be refused again after it
+   * was accepted, when its stream breaks and must be resumed on another server.
    */
   readonly #refusals: RefusalWithResponse[] = [];
   /**
@@ -119,8 +121,9 @@ export class Refusals {
     if (response === undefined) return;
     const refusal = { worker, status: response.status, body: response.body, response };
     this.#refusals.push(refusal);
-    // If no ready server is left, all servers are excluded to end the request. Otherwise the pool
-    // would go on to try the servers that are not responding.
+    // If another server is worth trying, there is nothing more to do. Otherwise the loop below
+    // excludes all servers, which ends the request. Without that, the pool would go on to try the
+    // servers that are not responding.
     if (this.#triesAnotherAfter(refusal)) return;
     for (const { nodeId } of servers().matching) if (!policy.incompatibleWorkers?.has(nodeId)) policy.exclude(nodeId);
   }

@@ -33,9 +33,12 @@ type KnownServers = Pick<Catalog, 'models' | 'poolOf' | 'serversOf'>;
 
 /**
  * Chooses the servers for an inference request. Normally these are the servers of the request's
- * model. If the request names no model, it goes to the servers that explicitly expose its path.
- * Among those, a server without models also gets the request if the model is unknown, or as the
- * `fallback` if none of the model's servers has the route.
+ * model. Servers that explicitly expose the request's path are used in three cases:
+ *
+ * - The request names no model. Any of these servers may get it.
+ * - The model is unknown. Only servers without models may get the request.
+ * - The model is known, but its servers turn out to lack the route. For this case, the result has
+ *   the servers without models as its `fallback`.
  */
 export function chooseServers(request: InferenceRequest, catalog: KnownServers): ServerChoice {
   const { path, body, listed } = request;

@@ -33,8 +33,8 @@ export class SilentServerFailover {
   /** The running requests, each with its start time. */
   readonly #startTimeByRequest = new Map<RunningRequest, number>();
   /**
-   * For each silent server, by node id, the latest time at which the server can have sent
-   * something.
+   * For each silent server, by node id, the time since which the server is known to have sent
+   * nothing.
    */
   #silentSince = new Map<string, number>();
   #isScheduled = false;

@@ -94,8 +94,9 @@ export function isOllamas({ ownName, details: { owned_by: owner, parent } }: Lis
 }
 
 /**
- * Whether the model's server really is Ollama, and does not merely use Ollama's style of names.
- * Ollama reports the namespace in a model's name as the model's owner.
+ * Whether the model's server really is Ollama, and does not merely use Ollama's style of names. The
+ * model's `owned_by` shows this. Ollama reports `alice` for the model `alice/llama3:8b`, and
+ * `library` or `ollama` for a name without such a prefix.
  */
 export function isListedByOllama(model: ListedModel): boolean {
   const { owned_by: owner = 'library' } = model.details;

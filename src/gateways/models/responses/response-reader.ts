@@ -82,7 +82,8 @@ export interface WholeOptions {
    * What the body of a successful response must be.
    *
    * - `object`: a JSON object.
-   * - `noChoices`: a JSON object without `choices`, because the client asked for a stream.
+   * - `noChoices`: a JSON object without `choices`. This is used if the client asked for a stream,
+   *   so that a non-streamed completion counts as invalid.
    * - `json`: any JSON value.
    * - `anything`: the body is not checked.
    */

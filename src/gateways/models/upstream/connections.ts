@@ -22,9 +22,9 @@ export class Connections {
   #keepAliveAgent: http.Agent | undefined;
   #isProbing = false;
   /**
-   * Whether the latest response was neither an error nor a stream. Keep-alive is probed only after
-   * such a response, because each probe creates an agent, which would be wasted on a server that
-   * only streams.
+   * Whether the latest response was neither an error nor a stream. Only then is the next request
+   * used to test whether the server keeps idle connections open. Each test creates an `http.Agent`,
+   * which would be wasted on a server that only streams.
    */
   #wasReusable = false;
 
@@ -96,7 +96,8 @@ function isReusableAfter({
 }
 
 function ignore(): void {
-  // The request or its response reports every error that matters.
+  // Ignoring a socket's error is safe, because every error that matters is also reported by the
+  // request or its response.
 }
 
 /**

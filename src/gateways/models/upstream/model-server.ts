@@ -113,9 +113,9 @@ export class ModelServer {
   }
 
   /**
-   * Starts the periodic health checks, and resolves after the first one. `otherTags` are the node's
-   * remaining tags: the tags that are reported for each state are limited so that both sets fit
-   * within a node's tag limits.
+   * Starts the periodic health checks, and resolves after the first one. The listener receives tags
+   * that describe the server's state. A node's tags are limited in number and size, so these tags
+   * leave space for `otherTags`, which the node also publishes.
    */
   watch(clock: Clock, otherTags: Tags, listener: ServerListener): Promise<void> {
     const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
@@ -182,8 +182,8 @@ export class ModelServer {
   }
 
   /**
-   * Whether the server exposes neither chats, completions nor embeddings, and has no explicitly
-   * configured models.
+   * Whether the server is used only for routes other than chats, completions and embeddings. Always
+   * false if the operator has configured models for the server.
    */
   get hasOnlyOtherRoutes(): boolean {
     return (
@@ -239,8 +239,9 @@ function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
     0,
     MAX_TAGS - RESERVED_TAG_COUNT - Object.keys(otherTags).length,
   )) {
-    // The value is left empty where possible, because gateways of the snapshot before 0.1.0 (commit
-    // 2dc8f708) use only model tags without a value.
+    // A tag's value is the server's own name for the model, or `''` if the server also knows the
+    // public name. `''` is used where possible, because gateways of the snapshot before 0.1.0
+    // (commit 2dc8f708) ignore model tags that have a value.
     const tag: [string, string] = [MODEL_TAG_PREFIX + name, name === ownName || name === details.id ? '' : ownName];
     tagBytes += Buffer.byteLength(JSON.stringify(tag));
     if (tagBytes > MAX_TAG_BYTES - RESERVED_TAG_BYTES) break;

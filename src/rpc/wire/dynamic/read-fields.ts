@@ -15,9 +15,9 @@ import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
 /**
- * The input for one field. If the field's type is bytes, a plain string is read as base64. In the
- * object form, `text` is a command-line argument as the user typed it, and is absent if the value
- * comes from a file.
+ * The input for one field: a plain string, or an object that can supply the value as text or as
+ * bytes. For a field of type bytes, a plain string is read as base64. The object's `text` is the
+ * command-line argument as the user typed it. It is absent if the value comes from a file.
  */
 export type FieldValue = string | { readonly text?: string; asText(): string; asBytes(): Buffer };
 
@@ -264,8 +264,9 @@ function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean
 }
 
 /**
- * Returns the item type of a list type, or the item type of each member of a union. An entry is
- * `undefined` if JSON does not represent that type as an array.
+ * Returns the type of a list's items, as an array with one entry. For a union, the array has one
+ * entry for each member. The entry is `undefined` for a type that is not an array in JSON. For
+ * example, `string[] | number` gives `[string, undefined]`.
  */
 function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (LayoutType | undefined)[] {
   const isUnion = type?.kind === 'composite' && (type.name === 'choice' || type.name === 'anyOf');
@@ -358,8 +359,9 @@ function fieldType(
 }
 
 /**
- * Returns the type of a property of a self-describing type, taken from the first union member that
- * has the property. An unknown name is not reported here, because the codec rejects it later.
+ * Looks up the type of the property `name` in `type`, which is sent in the self-describing format.
+ * For a union, the first member that has the property decides. An unknown name is not an error
+ * here, because the codec rejects it later.
  */
 function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
   const memberTypes = new Set([type]);

@@ -252,8 +252,8 @@ export class ValueWriter {
     }
     if (isObject) unionState.membersByObject.set(value, []);
     else unionState.lastRejected = value;
-    // If only one member has the right kind for the value, report that member's error, which says
-    // what is wrong inside the value.
+    // If exactly one member is the right kind of type, such as the only object type for an object
+    // value, report that member's error. It says what is wrong inside the value.
     if (mismatches.length === 1) throw mismatches[0];
     throw mismatch(value, parts.map((part) => layoutText(part, 'readable').replace(/#\d+/gu, 'object')).join(' or '));
   }

@@ -473,9 +473,10 @@ function compareOptionalFields({ first, second }: FieldListPair, report: FieldRe
 }
 
 /**
- * Whether a field that is optional on one side is required on the `other` side. A reserved entry
- * does not count: it only holds the bit of a removed field, and both sides may have a required
- * field with the same name.
+ * Whether `field`, which is optional in one layout, is required in the `other` layout.
+ *
+ * Returns false for a removed field, which remains in the layout only to reserve its presence bit.
+ * A required field with the same name is then a separate field, which both layouts may have.
  */
 function isRequiredIn(other: FieldList, field: LayoutField): boolean {
   return !field.isReserved && other.requiredNames.has(field.name);

@@ -77,9 +77,12 @@ class SubtypeCheck {
   }
 
   /**
-   * Whether the receiver's union would reject a value because of an optional property of `sent`.
-   * That happens if the member `match` would drop the property, while another member that also fits
-   * the value declares the property with an incompatible type.
+   * Whether an optional property of the sender's object type `sent` can make the receiver's union
+   * reject a value.
+   *
+   * `match` is the union member that accepts `sent`. If `match` does not declare the property, it
+   * would drop it. Another member may also fit the value, but declare the property with an
+   * incompatible type. The receiver then rejects the value instead of silently losing the property.
    */
   #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
     const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {

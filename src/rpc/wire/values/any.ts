@@ -118,10 +118,12 @@ class MessageState {
   }
 
   /**
-   * Creates an empty object that will get `fields` properties. Similar objects use little memory
-   * only as long as they share V8 hidden classes, and a peer can exhaust the hidden-class
-   * transitions of `{}`. A message with many fields therefore creates its objects from a fresh
-   * constructor, which has its own transitions.
+   * Creates an empty object that will get `fields` properties.
+   *
+   * Objects with the same keys use little memory because they share a V8 hidden class. But V8
+   * remembers only a limited number of hidden classes that derive from `{}` (its transitions), and
+   * a peer can use them up by sending many different keys. A message with many fields therefore
+   * creates its objects from a fresh constructor, which has its own transitions.
    */
   createRecord(fields: number): Record<string, unknown> {
     this.#fieldCount += fields;
@@ -436,13 +438,15 @@ const REUSED_KEYS_KIND = 128;
 const MAX_KEY_LISTS = 32;
 
 /**
- * The first this many fields of a message go into ordinary `{}` objects. Small messages thus keep
- * the hidden classes that handlers have already seen in earlier messages.
+ * How many fields of a message are decoded into ordinary `{}` objects. Later objects come from a
+ * fresh constructor, which gives them new V8 hidden classes. Small messages stay below this limit,
+ * so handlers see the same hidden classes from one message to the next.
  */
 const MAX_ORDINARY_FIELDS = 2_000;
 /**
- * The object constructor is replaced after this many key lists, which is too few to exhaust the
- * transitions of a V8 hidden class.
+ * How many key lists a message may add before its objects get a fresh constructor again. V8
+ * remembers only a limited number of hidden-class transitions for each constructor, and this value
+ * stays below that limit.
  */
 const KEY_LISTS_PER_FACTORY = 1_000;
 

@@ -28,8 +28,9 @@ export function isBytes(value: unknown): value is Uint8Array {
 }
 
 /**
- * Whether a value from another realm has this `toString` tag. Objects of the current realm are
- * excluded: if such an object has already failed `instanceof`, its tag is a fake.
+ * Whether a value comes from another realm (`vm` context) and has this `toString` tag. For objects
+ * of the current realm, `instanceof` is reliable, whereas a tag can be faked, so this returns false
+ * for them.
  */
 function hasTag(value: unknown, tag: string): boolean {
   return !(value instanceof Object) && Object.prototype.toString.call(value) === tag;

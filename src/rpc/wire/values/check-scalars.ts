@@ -20,9 +20,10 @@ export function checkScalar(value: unknown, name: string): unknown {
 }
 
 /**
- * Whether a value has the TypeScript type of a scalar that allows only some values of that type.
- * For example, 300 has the TypeScript type of `int8`, which is `number`, although it is out of
- * range.
+ * Whether TypeScript would accept the value for the scalar type `name`, even if the value is
+ * invalid at run time. For example, `int8` is `number` in TypeScript, so this returns true for 300,
+ * which is out of range. Only numeric types, `date` and `json` are considered; for other types the
+ * result is false.
  */
 export function hasDeclaredType(value: unknown, name: string): boolean {
   if (name === 'json') return value !== undefined;

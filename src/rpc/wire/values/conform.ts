@@ -11,11 +11,15 @@ import { tupleParts } from './type-parts.ts';
  * Validates a value against a layout type, and returns the value without the properties that the
  * type does not declare. Parts that need no change are not copied.
  *
- * For a union, the first member that accepts the value unchanged is chosen. If there is no such
- * member, the value keeps every property, at any depth, that one of the matching members declares.
- * There is one exception, which prevents silent data loss. The check fails if another member would
- * have kept more properties, and rejects the value only because of a limit, or because of the
- * content of the properties that would be dropped. docs/internals/generator.md has the exact rule.
+ * For a union, the first member that accepts the value unchanged is chosen. If every matching
+ * member would drop something, their results are merged: a property at any depth is kept if one of
+ * them declares it.
+ *
+ * One exception prevents silent data loss. A member that rejected the value may declare a property
+ * that the merged result drops. If that member failed only on a limit, or on the content of the
+ * dropped properties, the whole check fails. For example, `{ id: string } | { id: string; age:
+ * number }` rejects a received `{ id: 'a', age: 'old' }` instead of dropping `age`.
+ * docs/internals/generator.md has the exact rule.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -272,23 +276,27 @@ class TypeChecker {
   }
 
   /**
-   * Returns the union members that rejected the value but were probably intended. Such a member
-   * accepts the value in a lenient check, and declares a property that is missing from `kept`, the
-   * result of the matching members.
+   * Returns the union members that rejected the value, but that the sender probably meant.
+   * `mergedValue` is the result of the members that accepted the value.
+   *
+   * Each rejecting member is checked again leniently. That check ignores limits and, for a received
+   * value, the content of the dropped properties. The member was probably meant if it now accepts
+   * the value, and keeps a property that `mergedValue` lacks.
    */
   #intendedMembers(
     rejections: readonly MemberRejection[],
     value: unknown,
-    kept: unknown,
+    mergedValue: unknown,
     depth: number,
   ): readonly MemberRejection[] {
     const { isOutgoing = false } = this.#typeTable;
     if (rejections.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
-    if (!isOutgoing) this.#droppedProperties = (this.#droppedProperties ?? new DroppedProperties()).add(value, kept);
+    if (!isOutgoing)
+      this.#droppedProperties = (this.#droppedProperties ?? new DroppedProperties()).add(value, mergedValue);
     return rejections.filter(({ member }) => {
       const leniency = { strict: this, ignoredProperties: this.#droppedProperties };
       const result = new TypeChecker(this.#typeTable, leniency).check(value, member, depth);
-      return !(result instanceof CheckFailure) && droppedNames(result, kept).length > 0;
+      return !(result instanceof CheckFailure) && droppedNames(result, mergedValue).length > 0;
     });
   }
 }

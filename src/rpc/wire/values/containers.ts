@@ -140,9 +140,9 @@ function readPresenceWord(reader: ByteReader): number {
 }
 
 /**
- * Charges the decode budget for each combination of optional fields that is new in this message. V8
- * creates hidden classes for every such combination, and without this charge those of a 4 MiB
- * message could take over 200 MB.
+ * Charges the decode budget the first time that a message uses a combination of optional fields. V8
+ * creates hidden classes for every such combination. Without this charge, a 4 MiB message could
+ * create over 200 MB of hidden classes.
  */
 function chargeCombination(reader: ByteReader, previous: number, word: number): void {
   reader.combinations ??= new Map();
@@ -166,9 +166,11 @@ function countBits(word: number): number {
 const FIELD_MEMORY_BYTES = 8;
 const CLASS_MEMORY_BYTES = 64;
 /**
- * A combination of optional fields is not charged if it uses only the first eight fields (a word
- * below `FREE_COMBINATIONS`), or if the message has used no more than `SMALL_MESSAGE_MEMORY` of its
- * decode budget.
+ * V8 creates hidden classes for each combination of optional fields, so new combinations are
+ * charged to the decode budget. Two cases are free:
+ * - The combination uses only the first eight fields, so its presence bit mask is below
+ *   `FREE_COMBINATIONS`.
+ * - The message has used at most `SMALL_MESSAGE_MEMORY` of its decode budget.
  */
 const FREE_COMBINATIONS = 2 ** 8;
 const SMALL_MESSAGE_MEMORY = 1024 * 1024;

@@ -15,8 +15,10 @@ export type DeclaredDefaults = ReadonlyMap<string, DeclaredProperty>;
  */
 interface DeclaredProperty {
   /**
-   * Whether the property has a default. A default for the property's items counts too, because
-   * clients of release 0.4.0 expect the server to list those properties.
+   * Whether the property has a default. A default for the property's items counts too, for
+   * compatibility with clients of release 0.4.0. With a response, the server sends a list of the
+   * properties that have a default and can be deleted. Those clients expect the list to include
+   * such properties.
    */
   readonly hasDefault: boolean;
   /**
@@ -27,8 +29,9 @@ interface DeclaredProperty {
 }
 
 /**
- * Returns the label of a property, which identifies it across versions of a schema. `parent` is the
- * name of the nearest enclosing declared property, or empty at the top level.
+ * Returns the label of a property, such as `address.city`. The label identifies the property across
+ * versions of a schema. `parent` is the name of the nearest enclosing declared property, or empty
+ * at the top level.
  */
 export function labelOf(parent: string, name: string): string {
   return `${parent}.${name}`;
@@ -69,12 +72,18 @@ export function declaredDefaults(schema: object): DeclaredDefaults {
 }
 
 /**
- * The schemas that apply at one position in a value. Following a value's path through the schema
- * distinguishes a key of a record from a declared property with the same name, which a label alone
- * cannot do.
+ * The schemas that apply at one position in a value, found by following the value's path through
+ * the schema.
+ *
+ * A property's label (`parent.name`, such as `address.city`) can be ambiguous, because a key of a
+ * record may have the same name as a declared property. Following the whole path tells the two
+ * apart.
  */
 export class SchemaPosition {
-  /** The labels under which this position is declared. Empty unless it is a declared property. */
+  /**
+   * The labels (`parent.name`) of the property at this position, one for each schema that declares
+   * it. Empty if this position is not a declared property.
+   */
   readonly labels: readonly string[];
   /**
    * Whether a schema at this position supplies a value when the value is missing. A default for the

@@ -1,12 +1,15 @@
 /**
- * Adds the defaults of the client's schema to a response that lacks them because the server has an
- * older schema.
+ * A server with an older schema may send a response without a property for which the client's
+ * schema has a default. This file adds such defaults.
  *
- * The client cannot simply use the output of its own schema, because the server has already applied
- * the transformations, and they would run twice. Standard Schema also does not say which parts of
- * the output are defaults. A property is therefore treated as a default if the schema tries to read
- * it from the received value, does not find it, and has it in the output. A transformation can
- * behave in the same way, so `staysAbsent` also consults the schema's declarations.
+ * The client cannot simply use the output of its own schema. The server has already applied the
+ * transformations, so they would run twice. Standard Schema also does not say which parts of the
+ * output are defaults.
+ *
+ * Defaults are therefore detected by watching the schema run. A property counts as a default if the
+ * schema looks for it in the received value, does not find it, and still has it in the output. A
+ * transformation can behave in the same way, so the function `staysAbsent` also checks what the
+ * schema declares (see `deletable-defaults.ts`).
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
@@ -24,8 +27,8 @@ export interface DefaultSource {
 }
 
 /**
- * Adds missing defaults to `value` and returns it. Returns a promise if `check` is asynchronous.
- * `checked` is the output of `check` for this value.
+ * Adds missing defaults to the received `value` and returns it. `check` runs the client's schema,
+ * and `checked` is its output for `value`. Returns a promise if the schema is asynchronous.
  */
 export function withDefaults(
   value: unknown,
@@ -155,11 +158,11 @@ function fillDefaults(value: unknown, checked: unknown, context: FillContext): v
 }
 
 /**
- * Returns, for each received item, the corresponding item in the schema's output `others`. A
- * transformation may sort or filter a list, so items are matched by the properties that it left
- * unchanged, and not by their index.
+ * Returns, for each received item, the corresponding item in `outputItems`, which is the schema's
+ * output for the list. A transformation may sort or filter a list, so indexes cannot be used. Items
+ * are matched by their unchanged properties instead.
  */
-function pairItems(items: readonly unknown[], others: readonly unknown[]): readonly unknown[] {
+function pairItems(items: readonly unknown[], outputItems: readonly unknown[]): readonly unknown[] {
   const keys = new Set(
     items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])),
   );
@@ -167,18 +170,18 @@ function pairItems(items: readonly unknown[], others: readonly unknown[]): reado
     list.map((item) => toText((item as Properties | undefined)?.[key]));
   const columns = [...keys]
     .slice(0, MAX_COMPARED_KEYS)
-    .map((key) => [columnOf(items, key), columnOf(others, key)] as const);
+    .map((key) => [columnOf(items, key), columnOf(outputItems, key)] as const);
   const unchangedColumns = columns.filter(([own, other]) =>
     own.length < other.length ? isMultisetSubset(own, other) : isMultisetSubset(other, own),
   );
   const rowOf = (side: 0 | 1, index: number): string => unchangedColumns.map((sides) => sides[side][index]).join();
   const itemsByRow = new Map<string, unknown[]>();
-  for (let index = others.length - 1; index >= 0; index--) {
+  for (let index = outputItems.length - 1; index >= 0; index--) {
     const rowKey = rowOf(1, index);
-    if (itemsByRow.get(rowKey)?.push(others[index]) === undefined) itemsByRow.set(rowKey, [others[index]]);
+    if (itemsByRow.get(rowKey)?.push(outputItems[index]) === undefined) itemsByRow.set(rowKey, [outputItems[index]]);
   }
   const pairedItems = items.map((_, index) => itemsByRow.get(rowOf(0, index))?.pop());
-  return pairedItems.includes(undefined) && items.length === others.length ? others : pairedItems;
+  return pairedItems.includes(undefined) && items.length === outputItems.length ? outputItems : pairedItems;
 }
 
 /**

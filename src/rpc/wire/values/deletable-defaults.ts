@@ -15,11 +15,14 @@ export type StaysAbsent = (parents: ValuePath, name: string) => boolean;
 export type ValuePath = readonly (string | undefined)[];
 
 /**
- * Tracks the properties of a response that have a default but that a transformation can delete. A
- * response with such a property deleted looks like a response from a server with an older schema,
- * so the client would wrongly add the default again. To prevent that, the server sends a list of
- * these properties after the value, and the client does not add their defaults. The client also
- * never adds a property that its own schema declares without a default.
+ * Keeps the client from adding a default for a property that the server removed on purpose.
+ *
+ * The client adds missing defaults to a response, because the server may have an older schema. But
+ * a property can also be missing because a transformation on the server deleted it, and the two
+ * cases look alike. After the value, the server therefore lists the properties that have a default
+ * and that a transformation could delete. The client leaves those absent.
+ *
+ * The client also never adds a property that its own schema declares without a default.
  */
 export class DeletableDefaults {
   readonly #schema: object;

@@ -93,8 +93,8 @@ const MAX_WORDWISE_BYTES = 64;
 
 function writeLargeBigint(writer: ByteWriter, value: bigint): boolean {
   const isNegative = value < 0n;
-  // ~value inverts the bits and is not negative: its digits, inverted again, are the two's
-  // complement.
+  // A negative value is written in two's complement. `~value` inverts its bits and gives a
+  // non-negative number, which can be converted to bytes. Those bytes are inverted back below.
   const magnitude = isNegative ? ~value : value;
   const hex = magnitude.toString(16);
   if (hex.length / 2 > MAX_BIGINT_BYTES) return false;
