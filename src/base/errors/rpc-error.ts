@@ -173,8 +173,9 @@ export const UNREADABLE = 'unreadable';
 export const INNER_TIMEOUT_KEY = 'rpcnet-inner-timeout';
 
 /**
- * A metadata key of `UNAVAILABLE` errors. It means that the call's `ownerOf` key has moved to
- * another worker. The retry policy treats this like a graceful shutdown of the server.
+ * The name of a metadata entry in `UNAVAILABLE` errors. The entry means that the call was routed by
+ * `@ownerOf`, and that its routing key has been handed over to another worker. The retry policy
+ * treats this like a graceful shutdown of the server.
  */
 export const KEY_MOVED_KEY = 'rpcnet-key-moved';
 

@@ -157,8 +157,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Records that the call has failed or that its caller has abandoned it, so that the queue can
-   * learn whether the call had waited too long. Idempotent.
+   * Tells the queue that the call has failed, or that its caller has abandoned it. From such calls
+   * and their waiting times, the queue learns how long a wait is too long. Idempotent.
    */
   recordEarlyEnd(): void {
     this.#lazyWorkerWait?.recordEnd();

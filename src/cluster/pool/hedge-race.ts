@@ -45,7 +45,7 @@ export class HedgeRace<T> {
    */
   readonly #asyncScope = new AsyncResource('RpcAttempts');
   readonly #runningAttempts: Attempt[] = [];
-  /** Set while a second attempt waits for a slot. */
+  /** Cancels the hedged attempt while that attempt waits in the queue for a slot. */
   #queuedReplacement: AbortController | undefined;
   /** The attempt whose worker was declared failed, and for which a replacement was requested. */
   #attemptAtFailedWorker: Attempt | undefined;

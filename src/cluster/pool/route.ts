@@ -158,7 +158,7 @@ export class MethodRoute {
     return this.stats.peersIn(this.group);
   }
 
-  /** Whether the call may reach a worker that is not excluded. */
+  /** Whether at least one worker for this method is in none of the excluded sets. */
   hasWorker(exclude: readonly NodeIds[]): boolean {
     return hasWorkerOutside(this.workers, exclude);
   }

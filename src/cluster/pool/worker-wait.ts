@@ -138,8 +138,9 @@ export class WorkerWait {
       (begun) => {
         finishWaiting(begun !== undefined);
         if (begun !== undefined) return begun;
-        // A worker can appear right after the timer that has ended the wait, for example when a
-        // frozen process resumes.
+        // The wait has timed out, but a worker may have appeared just afterwards, for example
+        // because a frozen process has resumed. If that worker is busy, the call waits on for a
+        // slot.
         if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker)
           return this.#beginOrQueue(beginAt, wasAccepted);
         throw this.#abortOrTimeoutError();

@@ -103,8 +103,8 @@ export interface SwimSettings {
    */
   readonly maxMembers: number;
   /**
-   * The maximum number of failed and left nodes to remember. If `2 * n` is larger, that is the
-   * limit instead. The oldest entries are forgotten first. Default 1000.
+   * The maximum number of failed and left nodes to remember. If twice the size of the cluster is
+   * larger, that is the limit instead. The oldest entries are forgotten first. Default 1000.
    */
   readonly maxTombstones: number;
   /**

@@ -421,9 +421,10 @@ function isMostlyRead({ bytes, bounds, readIndex }: MessageSegment): boolean {
 }
 
 /**
- * Returns whether a segment is a single large message whose buffer is no larger than its charge, so
- * that copying it would free nothing. This is true of a large message that was reassembled from
- * several frames, which therefore keeps a buffer that the application can transfer.
+ * Returns whether a segment is a single large message whose buffer is no larger than the
+ * flow-control credit that the message has used. Copying such a message would free no memory. A
+ * message that was reassembled from several frames is of this kind, so it keeps a buffer of its
+ * own, which the application can transfer to a thread.
  */
 function fillsItsBuffer({ bytes, bounds }: MessageSegment): boolean {
   const messageBytes = (bounds[1] as number) - (bounds[0] as number);

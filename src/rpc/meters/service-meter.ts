@@ -112,7 +112,7 @@ export interface CallsAtWorker {
 /** The workers that one caller has ejected for a method of the named service. */
 export type EjectedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
 
-/** Statistics on the waiting calls and the streams of one service (or other row). */
+/** Statistics on the waiting calls and the streams of one service, or of one model at a gateway. */
 export class ServiceMeter {
   /**
    * The number of stream items that handlers have sent. In the row of a model, this is the number
