@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { before, describe, test } from 'node:test';
+import { DemoOutput } from '../../examples/cluster/demo/demo-output.ts';
 import { ProgramProcess } from '../../examples/cluster/demo/program-process.ts';
 import { formatProofs, formatTimes, type Proof, prove } from '../../examples/cluster/demo/proof.ts';
 import { type Observations, runStory } from '../../examples/cluster/demo/story.ts';
@@ -121,10 +122,65 @@ describe('the proofs of the demo', () => {
     assert.match(table, /^❌ sizes of the pool .* 1 2 1 .*expected: 1 2 1 2 1/m);
   });
 
+  test('a failed check prints the lines that were left out, and then the results', () => {
+    const printed: string[] = [];
+    const print = (text: string): void => void printed.push(text);
+    const output = new DemoOutput({ verbose: false, colors: false, console: { log: print, error: print } });
+    output.addLine('client', '📤 Sending task: task-41', 'stdout');
+    output.printResults(good, prove(good));
+    assert.doesNotMatch(printed.splice(0).join('\n'), /task-41/);
+    const bad = { ...good, interruptedLeft: false };
+    output.printResults(bad, prove(bad));
+    assert.match(printed.join('\n'), /Sending task: task-41.*Results:.*failed, expected: left$/s);
+  });
+
   function brokenBy(change: Partial<Observations>): string[] {
     return prove({ ...good, ...change })
       .filter(({ holds }) => !holds)
       .map(({ what }) => what);
+  }
+});
+
+describe('the output of the demo', () => {
+  test('a successful demo prints its steps, the failover and its results in at most 70 lines', () => {
+    const { status, stdout, stderr } = runDemo([]);
+    assert.equal(status, 0, stdout + stderr);
+    assert.ok(stdout.trimEnd().split('\n').length <= 70, stdout);
+    assert.match(stdout, /npm run demo -- --verbose/);
+    assert.match(stdout, /▶ killing .*Worker failed: .*✅ Task \S+ completed.*▶ stopping worker-.*Results:/s);
+    assert.match(stdout, /💀 Node worker-[ab] failed/);
+    assert.equal(stdout.match(/^✅ .*\(expected: /gm)?.length, 9);
+  });
+
+  // The client refuses this setting, so the demo fails as soon as it has started the clients.
+  const wrongSetting = { TASK_COUNT: 'many' };
+
+  test('a program that fails has its error printed at once, and the full log follows', () => {
+    const { status, stdout, stderr } = runDemo([], wrongSetting);
+    assert.equal(status, 1);
+    assert.match(stdout, /client {3}│ ❌ .*TASK_COUNT.*The demo failed\..*director │ 🎯 Starting Director/s);
+    assert.match(stderr, /The demo could not be finished: client ended with 1/);
+  });
+
+  test('the flag --verbose prints each line once, as it arrives', () => {
+    const { stdout } = runDemo(['--verbose'], wrongSetting);
+    assert.match(stdout, /^\n▶ making certificates\n\n▶ starting a director and two workers\ndirector │ 🎯 /);
+    assert.equal(stdout.match(/Starting Director/g)?.length, 1);
+  });
+
+  test('an unknown flag gets an error that names it and lists the known flags', () => {
+    const { status, stdout, stderr } = runDemo(['--verbos']);
+    assert.deepEqual({ status, stdout }, { status: 2, stdout: '' });
+    assert.match(stderr, /does not know the argument --verbos\..*--verbose/s);
+  });
+
+  function runDemo(flags: readonly string[], environment: Readonly<Record<string, string>> = {}) {
+    return spawnSync(process.execPath, ['--import', 'tsx', 'examples/cluster/demo/demo.ts', ...flags], {
+      cwd: join(import.meta.dirname, '../..'),
+      env: { ...process.env, ...environment },
+      encoding: 'utf8',
+      timeout: 240_000,
+    });
   }
 });
 
@@ -141,6 +197,7 @@ test('a demo that is stopped with Ctrl+C leaves no process and no file behind an
     await demo.ended;
     assert.equal(demo.end, 1);
     assert.match(demo.lines.at(-1)?.text ?? '', /^❌ The demo could not be finished: Stopped while waiting/);
+    assert.ok(!demo.lines.some(({ text }) => text.includes('The demo failed')));
     for (const pid of children) assert.throws(() => process.kill(pid, 0), { code: 'ESRCH' });
     assert.deepEqual(demoFolders(temporary), []);
   } finally {

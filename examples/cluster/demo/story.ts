@@ -28,7 +28,7 @@ export interface Observations {
 
 export interface StoryOptions {
   /** Called with every line of every program. */
-  readonly onLine: (program: string, line: string) => void;
+  readonly onLine: (program: string, line: string, stream: PrintedLine['stream']) => void;
   /** Called with what happens next. */
   readonly onStep: (text: string) => void;
   /** Ends the run early; it then fails. */
@@ -177,7 +177,7 @@ class Story {
       name,
       file,
       environment: { ...PATIENCE, CERT_DIR: this.#folder, DIRECTOR_ADDR: this.#directorAddress, ...environment },
-      onLine: ({ text }) => onLine(name, text),
+      onLine: ({ text, stream }) => onLine(name, text, stream),
       signal,
     });
     this.#programs.push(program);
