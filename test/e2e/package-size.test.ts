@@ -34,6 +34,14 @@ describe('the installed package', () => {
     );
   });
 
+  it('the package has a README for every template of rpcnet init', () => {
+    const templates = readdirSync(join(REPOSITORY, 'templates')).filter((name) => name !== 'shared');
+    assert.deepEqual(
+      templates.filter((name) => !shipped.some(({ path }) => path === `templates/${name}/README.md`)),
+      [],
+    );
+  });
+
   it('has the license notices of the crates and compilers that its binaries were built with', async () => {
     assert.ok(shipped.some(({ path }) => path === 'THIRD-PARTY-NOTICES.txt'));
     const { hashOfLockFile } = (await import(join(REPOSITORY, 'scripts/native/sources.mjs'))) as {

@@ -138,6 +138,32 @@ describe('a project made by rpcnet init', () => {
     spare.destroy();
   });
 
+  test('the project has a README that names only files and scripts that exist', async () => {
+    for (const folder of ['hello', 'streams']) {
+      const text = await project.run(`cat ${folder}/README.md`);
+      const firstCells = (heading: string): string[] =>
+        (sectionOf(text, heading).match(/^\| `[^|]+/gm) ?? []).flatMap((cell) => cell.match(/(?<= `)[^`]+/g) ?? []);
+      const { scripts } = JSON.parse(await project.run(`cat ${folder}/package.json`)) as { scripts: object };
+      const names = firstCells('Commands').map((command) => command.replace(/^npm (run )?/, ''));
+      assert.deepEqual(
+        names.filter((name) => !(name in scripts)),
+        ['install'],
+      );
+      const files = firstCells('Files');
+      await project.run(`cd ${folder} && ls -d ${files.join(' ')}`);
+      for (const source of (await project.run(`cd ${folder} && ls src/*.ts`)).trim().split('\n'))
+        assert.ok(files.includes(source), `The README of ${folder} does not list ${source}.`);
+    }
+  });
+
+  test('init refuses a folder that has a README, and leaves that file as it is', async () => {
+    await project.run('mkdir documented && echo mine > documented/README.md');
+    const { status, printed } = await project.try('npx rpcnet init documented --no-install');
+    assert.equal(status, 2);
+    assert.match(printed, /documented\/README\.md exists; choose an empty folder/);
+    assert.equal(await project.run('ls documented && cat documented/README.md'), 'README.md\nmine\n');
+  });
+
   test('overwrites nothing', async () => {
     const { status, printed } = await project.try('npx rpcnet init hello --no-install');
     assert.equal(status, 2);
