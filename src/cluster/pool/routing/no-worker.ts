@@ -5,7 +5,7 @@
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
 import { type CandidatePool, isMatch } from './candidates.ts';
-import type { TagFilter } from './tag-filter.ts';
+import { EMPTY_FILTER_DESCRIPTION, type TagFilter } from './tag-filter.ts';
 import { isServing, mayHaveService, type Worker } from './worker.ts';
 
 /** The state of the worker registry that is needed to explain why a call found no worker. */
@@ -41,10 +41,16 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
     reason = `${workerCountText}, but none matches. Check the tags of the workers: ${exampleWorker.label} at ${exampleWorker.address} has ${formatTags(exampleWorker.tags)}`;
   else if (!matchingWorkers.some(({ tags }) => isServing(tags, service)))
     reason = `${workerCountText}, but none that matches is ready: ${NOT_READY_ADVICE}`;
-  return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
+  return new RpcError('UNAVAILABLE', `No worker for ${describeTarget(pool)}: ${reason}`, {
     notTaken: true,
     ...(failure && { cause: failure.error }),
   });
+}
+
+/** Returns what a call was looking for: its filter, or its service if the call has no filter. */
+function describeTarget({ filter, service }: CandidatePool): string {
+  if (filter.description !== EMPTY_FILTER_DESCRIPTION) return filter.description;
+  return service ? `the service ${service}` : 'this call';
 }
 
 /**

@@ -61,9 +61,12 @@ function pairsFilter(pairs: TagPair[]): TagFilter {
   pairs.sort(([a], [b]) => (a < b ? -1 : 1));
   return {
     matches: (tags) => pairs.every(([key, value]) => tags[key] === value),
-    description: pairs.map((pair) => pair.map(quoteIfNeeded).join('=')).join(',') || 'any tags',
+    description: pairs.map((pair) => pair.map(quoteIfNeeded).join('=')).join(',') || EMPTY_FILTER_DESCRIPTION,
   };
 }
+
+/** The description of a filter that has no tags, and therefore matches every worker. */
+export const EMPTY_FILTER_DESCRIPTION = 'any tags';
 
 /** Creates the error for an invalid filter string from the reason why it is invalid. */
 type FilterErrorFactory = (reason: string) => RpcError;

@@ -62,6 +62,16 @@ describe('the services of a node', () => {
     assert.equal(distinct(await mesh.all(4, (index) => (index % 2 ? Mail : Cache).client(channel).run(0))), 'a,b,m,n');
   });
 
+  for (const caller of ['a member', 'createPool'])
+    it(`the error of ${caller} names the service if no worker runs and the call has no filter`, async () => {
+      const mesh = await Mesh.start('');
+      const { workers } = caller === 'a member' ? mesh.nodes.seed! : mesh.pool();
+      const unfiltered = await mesh.failure(Mail.client(workers.channel()).run(0));
+      assert.match(unfiltered.message, /No worker for the service Mail: 0 workers are known/);
+      const filtered = await mesh.failure(Mail.client(workers.channel('zone=eu')).run(0));
+      assert.match(filtered.message, /No worker for zone=eu: 0 workers are known/);
+    });
+
   it('let a call wait for a service that is registered later, and fail one that no worker gets', async () => {
     const mesh = await Mesh.start('a');
     const mail = Mail.client(mesh.nodes.seed!.workers.channel());

@@ -160,6 +160,10 @@ describe('worker registry: no worker', () => {
     );
   });
 
+  it('the error mentions no tags if the selection has neither a filter nor a service', () => {
+    assert.match(refusal(setUp([]).registry, {}).message, /^No worker for this call: 0 workers are known/);
+  });
+
   it('says how many are known when none matches, and shows the tags of one', () => {
     const { registry } = setUp([node('a', { tags: { role: 'worker', label: 'worker-1' } }), node('b')]);
     assert.equal(
