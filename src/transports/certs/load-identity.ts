@@ -84,7 +84,8 @@ async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
  * 3. The certificate that `rpcnet certs` writes for all nodes.
  *
  * A self-signed certificate needs no file for its authority.
- * @throws RpcError as {@link loadIdentity}
+ * @throws RpcError `NOT_FOUND` with the node's id if the folder has an authority but none of these
+ * certificates, and as {@link loadIdentity}
  */
 export async function loadNodeIdentity(folder: string, nodeId: string | undefined, nowMs?: number): Promise<Identity> {
   expectFolder(folder);
@@ -93,7 +94,18 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
     const keyPair = await loadIdentity(paths, nowMs);
     if (findSelfSigned(keyPair.cert)) return { ...keyPair, ca: keyPair.cert };
   }
+  // In this case `paths` names the shared development certificate. An error about that file would
+  // mislead an operator whose certificates were issued for other node ids.
+  if (nodeId !== undefined && !existsSync(paths.certPath)) throw missingNodeCertificateError(folder, nodeId);
   return loadIdentity({ ...paths, caPath }, nowMs);
+}
+
+function missingNodeCertificateError(folder: string, nodeId: string): RpcError {
+  const path = join(folder, `${certificateFileName(nodeId)}_cert.pem`);
+  return new RpcError(
+    'NOT_FOUND',
+    `File not found: ${path}. The node ${nodeId} has no certificate. Check the node's id, or create its certificate in the folder that has the certificate authority's key: npx rpcnet certs --node ${nodeId}`,
+  );
 }
 
 /**

@@ -120,6 +120,24 @@ describe('loading an identity', () => {
     assert.equal((await loadNodeIdentity(secret, 'worker-1')).cert, `${node.cert}${authority.cert}`);
   });
 
+  it('the error names the node if the folder has only the certificates of other nodes', async () => {
+    const { node, authority } = certificates;
+    const machine = await mkdtemp(join(folder, 'machine-'));
+    const files = { 'gpu7_cert.pem': node.cert, 'gpu7_key.pem': node.key, 'ca_cert.pem': authority.cert };
+    for (const [name, text] of Object.entries(files)) await writeFile(join(machine, name), text);
+    await assert.rejects(loadNodeIdentity(machine, 'gpu7.example.org'), (error: RpcError) => {
+      assert.equal(error.code, 'NOT_FOUND');
+      assert.match(error.message, /The node gpu7\.example\.org has no certificate.*certs --node gpu7\.example\.org$/);
+      assert.doesNotMatch(error.message, /test_cert/);
+      return true;
+    });
+    assert.equal((await loadNodeIdentity(machine, 'gpu7')).cert, node.cert);
+  });
+
+  it('the error advises development certificates if the folder has no certificate authority', async () => {
+    await assert.rejects(loadNodeIdentity(at('nowhere'), 'gpu7'), /npx rpcnet certs --out certs$/);
+  });
+
   const mistakes = [
     {
       files: ['missing.pem', 'key.pem'],
