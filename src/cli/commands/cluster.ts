@@ -165,7 +165,7 @@ function nodesCommand(): Command {
 
 const NODES_HELP = `
 LOAD is the number of calls in flight, and SEEN when the asked node last heard
-from the other one. SERVICES is ? for a node that does not announce them.`;
+from the other one. SERVICES is - for a node that announces no services.`;
 
 interface StatFlags extends ClusterFlags {
   readonly method?: string;

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type CheckedNode, nodeRows, problemsIn, summaryText } from '../../../src/cli/cluster-text.ts';
+import { clusterCommand } from '../../../src/cli/commands/cluster.ts';
 import { tableLines } from '../../../src/cli/screen.ts';
 import type { ClusterStatus, NodeStatus } from '../../../src/cluster/admin/admin-protocol.ts';
 import type { SecurityStatus } from '../../../src/cluster/security/cluster-security.ts';
@@ -38,6 +39,14 @@ describe('the list of nodes', () => {
       'b      alive   b:1          0   0.0 s ago   -',
       'c      alive   c:1          0   0.0 s ago   -',
     ]);
+  });
+
+  it('shows the sign that the help describes for a node that announces no services', () => {
+    let help = '';
+    const command = clusterCommand().commands.find((each) => each.name() === 'nodes');
+    command?.configureOutput({ writeOut: (text) => (help += text) }).outputHelp();
+    const lines = tableLines(nodeRows([node('a', 'alive', { services: ['Mail'] }), node('b', 'alive')], 'a'));
+    assert.equal(/SERVICES is (\S+) for/.exec(help)?.[1], lines[2]?.split(' ').at(-1) ?? 'no row');
   });
 
   it('has colors that do not move the columns', () => {
