@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { readdirSync, readFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { compile } from '../support/compiled-project.ts';
@@ -32,6 +32,10 @@ describe('the frozen programs of released commits', () => {
         'shop.rpc.ts': read(join(RELEASED, commit), 'shop.rpc.ts'),
         'shop.rpc.lock.json': lock,
       });
+      // To evaluate a computed type, the generator needs TypeScript and the definition's imports.
+      mkdirSync(join(project, 'node_modules'));
+      symlinkSync(join(ROOT, 'node_modules/typescript'), join(project, 'node_modules/typescript'), 'junction');
+      symlinkSync(ROOT, join(project, 'node_modules/rpcnet'), 'junction');
       const { status, stderr } = await rpcnetGen(project, '--input', 'shop.rpc.ts', '--output', 'generated');
       assert.equal(status, 0, stderr);
       assert.equal(read(project, 'shop.rpc.lock.json'), lock);
