@@ -10,9 +10,7 @@ export interface Order {
   receipt: string;
 }
 
-export type OrdersError =
-  | { kind: 'outOfStock'; item: string; available: uint32 }
-  | { kind: 'paymentDeclined'; reason: string };
+export type OrdersError = { kind: 'outOfStock'; item: string; available: uint32 } | { kind: 'paymentDeclined'; reason: string };
 
 export interface OrdersService extends Service<OrdersError> {
   place(cart: Cart, card: string): Promise<Order>;
