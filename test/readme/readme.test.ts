@@ -156,12 +156,10 @@ describe('a project made by rpcnet init', () => {
     }
   });
 
-  test('init refuses a folder that has a README, and leaves that file as it is', async () => {
+  test('init fills a folder that has a README, and leaves that file as it is', async () => {
     await project.run('mkdir documented && echo mine > documented/README.md');
-    const { status, printed } = await project.try('npx rpcnet init documented --no-install');
-    assert.equal(status, 2);
-    assert.match(printed, /documented\/README\.md exists; choose an empty folder/);
-    assert.equal(await project.run('ls documented && cat documented/README.md'), 'README.md\nmine\n');
+    await project.run('npx rpcnet init documented --no-install && ls documented/package.json');
+    assert.equal(await project.run('cat documented/README.md'), 'mine\n');
   });
 
   test('overwrites nothing', async () => {

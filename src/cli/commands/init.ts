@@ -33,12 +33,11 @@ interface InitOptions {
 }
 
 async function runInit(folder: string, { template, install, json }: InitOptions): Promise<void> {
-  const files = [...(await listTemplateFiles('shared')), ...(await listTemplateFiles(template))].map(
-    ({ path, source }) => ({
-      path: join(folder, path),
-      source,
-    }),
-  );
+  // A new repository often has a README already. That file is kept, and is no reason to refuse.
+  const hasReadme = existsSync(join(folder, 'README.md'));
+  const files = [...(await listTemplateFiles('shared')), ...(await listTemplateFiles(template))]
+    .filter(({ path }) => !(hasReadme && path === 'README.md'))
+    .map(({ path, source }) => ({ path: join(folder, path), source }));
   const advice = 'choose an empty folder';
   await refuseExisting([...files.map(({ path }) => path), join(folder, 'certs')], advice);
   try {
