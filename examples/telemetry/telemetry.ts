@@ -1,10 +1,11 @@
 import * as otlp from '@opentelemetry/exporter-metrics-otlp-proto';
-import { metrics, NodeSDK } from '@opentelemetry/sdk-node';
+import { PeriodicExportingMetricReader } from '@opentelemetry/sdk-metrics';
+import { NodeSDK } from '@opentelemetry/sdk-node';
 import { rpcNetMetrics, traceRpcNet } from 'rpcnet/opentelemetry';
 
 const exporter = new otlp.OTLPMetricExporter();
 const metricProducers = [rpcNetMetrics()];
-const reader = new metrics.PeriodicExportingMetricReader({
+const reader = new PeriodicExportingMetricReader({
   exporter,
   metricProducers,
 });
