@@ -37,10 +37,23 @@ describe('the site of the guide', needs('chromium'), () => {
     await page.waitForURL('/docs/retries.html#hedging');
   });
 
+  for (const [term, path] of [
+    ['sharding', 'state'],
+    ['circuit breaker', 'workers'],
+    ['at most once', 'failures'],
+    ['certificate authority', 'certificates'],
+  ])
+    it(`lists docs/${path}.md first in a search for "${term}"`, async () => {
+      await page.goto('/', { waitUntil: 'networkidle' });
+      await page.getByRole('button', { name: 'Search' }).click();
+      await page.getByRole('searchbox').fill(term);
+      await page.locator(`.results > li:first-child a[href^="/docs/${path}.html"]`).first().waitFor();
+    });
+
   it('has the doc comments as reference', async () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
-    await page.getByText('How the node closes when the process gets SIGTERM').waitFor();
+    await page.getByText('How the node closes when the process receives SIGTERM').waitFor();
   });
 
   it('has every page in its menu, and shows it on a phone without errors', async () => {
@@ -50,7 +63,10 @@ describe('the site of the guide', needs('chromium'), () => {
     )) {
       const path = `docs/${file.slice(0, -3)}`;
       await page.goto(`/${path}.html`);
-      assert.ok(await page.locator(`.VPSidebar a[href="/${path}.html"]`).count(), `${path} is in no menu`);
+      // A page that only points to its successor exists for old links, and belongs in no menu.
+      const hasMoved = (await page.title()).startsWith('This page has moved');
+      const menuEntries = await page.locator(`.VPSidebar a[href="/${path}.html"]`).count();
+      assert.equal(menuEntries > 0, !hasMoved, `${path} has ${menuEntries} entries in the menu`);
       assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, path);
     }
     assert.deepEqual(errors, []);
