@@ -120,6 +120,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (assemblyOutcome === 'partial') {
       if (this.#isRelayed ? this.#isReaderWaiting : this.queue.length === 0) this.#releasePartial();
       else this.#setSlackBytes(this.message.partialBytes() - this.message.partialLength);
+      this.#updateExemption();
       return 'partial';
     }
     this.unfinished.remove(this);
@@ -188,8 +189,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
    * caller may never read those messages, and they must not hold up other calls.
    */
   leaveConnection(): void {
-    this.#returnCredit(this.queue.unreadCharge);
+    if (!this.#holdsConnectionCredit) return;
     this.#holdsConnectionCredit = false;
+    this.#updateExemption();
+    this.#credit.giveBack(this.queue.unreadCharge);
   }
 
   /**
@@ -250,6 +253,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
       return;
     }
     this.queue.push(bytes, start, end, charge);
+    this.#updateExemption();
     this.#compactLater();
   }
 
@@ -296,7 +300,15 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   #returnCredit(charge: number): void {
+    // The exemption ends first, so that the credit for exempt bytes is not granted a second time.
+    this.#updateExemption();
     if (this.#holdsConnectionCredit) this.#credit.giveBack(charge);
+  }
+
+  #updateExemption(): void {
+    if (this.#windowGrowth === undefined) return;
+    const holdsCredit = this.#holdsConnectionCredit && !this.#isDiscarded;
+    this.#windowGrowth.updateExemption(holdsCredit ? this.queue.unreadCharge + this.#partialChargeBytes : 0);
   }
 }
 

@@ -23,10 +23,11 @@ export class ReceiveCredit {
   /**
    * Credit that has been consumed, and not yet granted to the peer again. Two things are subtracted
    * from it, so it can be negative. A message that was requested with PULL is subtracted until the
-   * application consumes it. And when a stream ends, the bytes that it borrowed to grow its window
-   * are subtracted.
+   * application consumes it. And bytes are subtracted when their exemption ends (see
+   * {@link exempt}).
    */
   #ungrantedBytes = 0;
+  #exemptBytes = 0;
   #isPullDue = false;
   #unreadQueues: Compactable[] = [];
   readonly #compactUnread = (): void => {
@@ -46,10 +47,10 @@ export class ReceiveCredit {
   /**
    * How many bytes the peer could send if all consumed credit were granted now. This is the whole
    * window when nothing is unread, and negative when unread pulled messages exceed the window. The
-   * growth of stream windows is left out, because it is only temporary.
+   * credit for exempt bytes is left out, because it is only temporary.
    */
   get availableBytes(): number {
-    return this.#windowBytes + this.#ungrantedBytes - this.memory.lentBytes;
+    return this.#windowBytes + this.#ungrantedBytes - this.#exemptBytes;
   }
 
   /** Whether the peer has too little credit for a full frame, unless that frame is pulled. */
@@ -120,9 +121,7 @@ export class ReceiveCredit {
 
   /**
    * Lends a stream up to `bytes` to enlarge its window, and returns the amount lent. All streams
-   * together can borrow at most `connectionCreditBytes`. The connection's window grows by the same
-   * amount, so a stream that grows and then stalls takes no more credit from other calls than a
-   * stream that has not grown.
+   * together can borrow at most `connectionCreditBytes`.
    */
   lend(bytes: number): number {
     const availableBytes = Math.min(
@@ -130,22 +129,27 @@ export class ReceiveCredit {
       this.memory.budget.lendableBytes,
     );
     const lentBytes = Math.max(0, Math.min(bytes, availableBytes));
-    this.#addLoan(lentBytes);
+    this.memory.addLoan(lentBytes);
     return lentBytes;
   }
 
-  /**
-   * Takes back bytes that {@link lend} gave to a stream. The connection's window shrinks again,
-   * because future grants are smaller by that amount.
-   */
+  /** Takes back bytes that {@link lend} gave to a stream. */
   repay(bytes: number): void {
-    this.#addLoan(-bytes);
+    this.memory.addLoan(-bytes);
   }
 
-  #addLoan(bytes: number): void {
-    this.memory.addLoan(bytes);
+  /**
+   * Exempts unread bytes from the connection's window, or ends their exemption if `bytes` is
+   * negative. Unread bytes in the borrowed part of a stream's window are exempt, so a stream that
+   * grows and then stalls takes no more credit from other calls than a stream that has not grown.
+   *
+   * The credit is granted only after the bytes have arrived, and not already with the loan. Granted
+   * credit cannot be taken back, so other streams could use it after the borrower has ended.
+   */
+  exempt(bytes: number): void {
+    this.#exemptBytes += bytes;
     this.#ungrantedBytes += bytes;
-    this.giveBack(0);
+    if (bytes > 0) this.giveBack(0);
   }
 
   /**

@@ -15,6 +15,7 @@ import type { ReceiveCredit } from './receive-credit.ts';
 export class WindowGrowth {
   readonly #credit: ReceiveCredit;
   #borrowedBytes = 0;
+  #exemptBytes = 0;
   /** When the present measurement began, and how much the application has read since. */
   #startedAt = Number.NEGATIVE_INFINITY;
   #readBytes = 0;
@@ -48,12 +49,27 @@ export class WindowGrowth {
   }
 
   /**
+   * Exempts those of the stream's `unreadBytes` from the connection's window that fit only because
+   * the stream's window has grown.
+   */
+  updateExemption(unreadBytes: number): void {
+    const exemptBytes = this.#borrowedPartOf(unreadBytes);
+    const addedBytes = exemptBytes - this.#exemptBytes;
+    this.#exemptBytes = exemptBytes;
+    if (addedBytes !== 0) this.#credit.exempt(addedBytes);
+  }
+
+  /**
    * Gives back the borrowed bytes after the stream has ended, except for those that its
    * `unreadBytes` still occupy.
    */
   repay(unreadBytes: number): void {
-    const keptBytes = Math.min(this.#borrowedBytes, Math.max(0, unreadBytes - this.#credit.settings.callCreditBytes));
+    const keptBytes = this.#borrowedPartOf(unreadBytes);
     this.#credit.repay(this.#borrowedBytes - keptBytes);
     this.#borrowedBytes = keptBytes;
+  }
+
+  #borrowedPartOf(unreadBytes: number): number {
+    return Math.min(this.#borrowedBytes, Math.max(0, unreadBytes - this.#credit.settings.callCreditBytes));
   }
 }
