@@ -143,6 +143,16 @@ for (const direction of ['download', 'upload'])
       );
     });
 
+    it("leaves no credit behind, so later unread streams stay within the connection's window", async () => {
+      const { open } = await start(direction, { tuning: { connectionCreditBytes: 2 * MIB } });
+      const grown = await open({ totalBytes: 6 * MIB });
+      await grown.read(6 * MIB);
+      await grown.cancel();
+      let unreadBytes = 0;
+      for (let count = 0; count < 16; count++) unreadBytes += await (await open()).stall();
+      assert.ok(unreadBytes <= 2 * MIB, `${unreadBytes}`);
+    });
+
     for (const unreadCount of [12, 16])
       it(`leaves other calls as much room as a fixed window does, beside ${unreadCount} unread streams`, async () => {
         const roundTripsOfEcho = async (options) => {
