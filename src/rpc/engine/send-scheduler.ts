@@ -91,7 +91,9 @@ export class SendScheduler {
     this.#onReady();
   }
 
-  /** Lets the ready senders take turns, until none can continue or the burst limit is reached. */
+  /**
+   * Serves the ready senders round-robin, until none can continue or the burst limit is reached.
+   */
   run(): void {
     for (let budgetBytes = this.#burstBytes; budgetBytes > 0; ) {
       const sender = this.#nextReadySender();
