@@ -168,7 +168,7 @@ export class ObservedHandlerCall extends HandlerCall {
   }
 
   override sendMessage(value: unknown, isBatched?: boolean): boolean {
-    if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.record(this.#arrivedAt);
+    if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.note(this.#arrivedAt);
     this.#hasSent = true;
     return super.sendMessage(value, isBatched);
   }

@@ -65,7 +65,7 @@ export class CallWatch {
         name: serviceOf(method),
         avoided: ejected,
       }));
-    host.meters.serviceMeters.ejected.add(this.#getEjectedWorkers);
+    host.meters.serviceMeters.avoided.add(this.#getEjectedWorkers);
     host.meters.serviceMeters.callers.add(atWorkers);
     channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
   }
@@ -120,7 +120,7 @@ export class CallWatch {
 
   close(): void {
     this.#host.meters.serviceMeters.callers.delete(this.#getCallsAtWorkers);
-    this.#host.meters.serviceMeters.ejected.delete(this.#getEjectedWorkers);
+    this.#host.meters.serviceMeters.avoided.delete(this.#getEjectedWorkers);
   }
 
   #tracedStream<TCall extends WatchedCall, T>(
@@ -169,7 +169,7 @@ class TimedStream<T> implements AsyncIterableIterator<T> {
     this.#firstItems = undefined;
     const startedAt = this.#clock.now();
     return this.#itemIterator.next().then((result) => {
-      if (!result.done) firstItems.record(startedAt);
+      if (!result.done) firstItems.note(startedAt);
       return result;
     });
   }

@@ -11,6 +11,9 @@ import { addDemand, type Demand, OutsideDemand } from './outside-demand.ts';
  * service names. Any other component with slots or a queue can add a row, by counting in {@link of}
  * or by adding a function to {@link slots}. The row then appears in the metrics, on the live page
  * and in `rpcnet cluster stat`.
+ *
+ * The members of the classes in this file must keep their names, because the cluster clients and
+ * the metrics of another installed version of RpcNet use them.
  */
 export class ServiceMeters {
   readonly byName: Map<string, ServiceMeter> = new Map();
@@ -28,7 +31,7 @@ export class ServiceMeters {
    * One function for each cluster client, which returns the workers that the client has ejected.
    * They are called only when statistics are read.
    */
-  readonly ejected: Set<() => readonly EjectedWorkers[]> = new Set();
+  readonly avoided: Set<() => readonly EjectedWorkers[]> = new Set();
   /**
    * For each service, a function that reports the incoming calls that are waiting until this node
    * may serve their keys. The functions are called only when statistics are read. {@link demand}
@@ -73,7 +76,7 @@ export class ServiceMeters {
       addRow({ name, waiting: meter.waiting, running: 0, longestWaitMs: Math.round(meter.longestWaitMs) });
     for (const readDemand of this.callers)
       for (const { name, count } of readDemand()) addRow({ name, waiting: 0, running: count, longestWaitMs: 0 });
-    for (const readEjected of this.ejected)
+    for (const readEjected of this.avoided)
       for (const row of readEjected()) addRow({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
     for (const row of this.outside.totals()) addRow(row);
     return [...demandByService.values()].filter(({ name }) => !name.startsWith('rpcnet.'));
@@ -183,7 +186,7 @@ export class FirstItems {
   }
 
   /** Records that the first item has just arrived for a stream that began at `startedAt`. */
-  record(startedAt: number): void {
+  note(startedAt: number): void {
     const recordedAt = this.#clock.now();
     this.#recentSamples[this.all.count % MAX_RECENT] = { at: recordedAt, ms: recordedAt - startedAt };
     this.all.record(recordedAt - startedAt);

@@ -13,7 +13,8 @@ import type { HandlerCall } from './handler-call.ts';
 
 /**
  * The `CallContext` that a handler receives. Its abort signals are created only if the handler
- * reads them.
+ * reads them. `batched()`, `threaded()` and tracing can come from another installed version of
+ * RpcNet, so the members that they use must keep their names.
  */
 export class HandlerContext implements CallContext {
   /**

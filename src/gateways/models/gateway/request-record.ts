@@ -127,7 +127,7 @@ export class RequestRecord {
     if (tokens === this.#countedTokens || this.#meter === undefined) return;
     if (this.#countedTokens === 0) {
       this.#firstTokenMs = this.#log.clock.now() - this.#startedAt;
-      this.#meter.clientFirstItems.record(this.#startedAt);
+      this.#meter.clientFirstItems.note(this.#startedAt);
     }
     this.#meter.items += tokens - this.#countedTokens;
     this.#countedTokens = tokens;

@@ -1,0 +1,50 @@
+// npm installs a second copy of the package if a dependency asks for another version. The two copies
+// then call internal members of each other's objects, so renaming such a member breaks programs.
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, before, describe, it } from 'node:test';
+
+const ROOT = join(import.meta.dirname, '../..');
+const PREVIOUS_RELEASE = '8731b0a9';
+
+const SCENARIOS = {
+  service: 'a service and its client work on the nodes of the other copy',
+  codec: 'a codec reads bytes with the reader of the other copy',
+  batched: 'batched() handles the calls of the other copy',
+  threaded: 'threaded() handles, refuses and cancels the calls of the other copy',
+  gateway: 'an HttpGateway calls workers through a node of the other copy',
+  clusterClient: 'a ClusterClient calls the workers in a cluster of the other copy',
+  telemetry: 'metrics count the calls at a server of the other copy',
+};
+
+const hasHistory = spawnSync('git', ['cat-file', '-e', PREVIOUS_RELEASE], { cwd: ROOT }).status === 0;
+const skip = !hasHistory && `needs the commit ${PREVIOUS_RELEASE}: run git fetch --unshallow`;
+
+describe('this version and the previous release in one process', { skip }, () => {
+  let previous = '';
+
+  before(() => {
+    previous = mkdtempSync(join(tmpdir(), 'rpcnet-previous-'));
+    execFileSync('git', ['archive', '--output', join(previous, 'sources.tar'), PREVIOUS_RELEASE], { cwd: ROOT });
+    execFileSync('tar', ['-xf', 'sources.tar'], { cwd: previous });
+    symlinkSync(join(ROOT, 'node_modules'), join(previous, 'node_modules'), 'junction');
+    execFileSync(process.execPath, ['scripts/build.mjs'], { cwd: previous });
+  });
+  after(() => rmSync(previous, { recursive: true, force: true }));
+
+  for (const [scenario, title] of Object.entries(SCENARIOS)) {
+    it(`${title}, which is older`, () => checkScenario(previous, ROOT, scenario));
+    it(`${title}, which is newer`, () => checkScenario(ROOT, previous, scenario));
+  }
+});
+
+function checkScenario(applicationCopy, dependencyCopy, scenario) {
+  const args = [join(ROOT, 'test/support/two-copies/main.mjs'), applicationCopy, dependencyCopy, scenario];
+  const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8', timeout: 60_000 });
+  assert.deepEqual({ status, stdout }, { status: 0, stdout: 'done\n' }, stderr);
+  // The library logs some internal errors and carries on, so a missing member may show only here.
+  assert.doesNotMatch(stderr, /TypeError|is not a function/);
+}
