@@ -44,7 +44,7 @@ export function tableLines(
   const cellTexts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
   const [head = []] = cellTexts;
   const columnWidths = head.map((_, column) =>
-    cellTexts.reduce((most, row) => Math.max(most, Math.min(MAX_COLUMN_WIDTH, row[column]?.length ?? 0)), 0),
+    cellTexts.reduce((widest, row) => Math.max(widest, Math.min(MAX_COLUMN_WIDTH, row[column]?.length ?? 0)), 0),
   );
   const isNumeric = head.map((_, column) =>
     cellTexts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),

@@ -80,13 +80,13 @@ class TooLarge extends Error {}
  * A part of the pattern: its possible first and last states, and whether it matches the empty
  * string.
  */
-interface Part {
+interface Fragment {
   readonly first: readonly number[];
   readonly last: readonly number[];
   readonly isNullable: boolean;
 }
 
-const EMPTY_FRAGMENT: Part = { first: [], last: [], isNullable: true };
+const EMPTY_FRAGMENT: Fragment = { first: [], last: [], isNullable: true };
 
 /**
  * The Glushkov automaton of a pattern. It has a state for each character or character class in the
@@ -184,7 +184,7 @@ class Automaton {
     return this.#findLoopStates();
   }
 
-  #parseAlternatives(): Part {
+  #parseAlternatives(): Fragment {
     let combinedFragment = this.#parseSequence();
     while (this.#tokens[this.#tokenIndex] === '|') {
       this.#tokenIndex++;
@@ -198,7 +198,7 @@ class Automaton {
     return combinedFragment;
   }
 
-  #parseSequence(): Part {
+  #parseSequence(): Fragment {
     let sequenceFragment = EMPTY_FRAGMENT;
     for (
       let token = this.#tokens[this.#tokenIndex];
@@ -212,23 +212,23 @@ class Automaton {
     return sequenceFragment;
   }
 
-  #parseAtom(token: string): Part {
+  #parseAtom(token: string): Fragment {
     this.#tokenIndex++;
     if (token.startsWith('(')) {
       const groupFragment = this.#parseAlternatives();
       this.#tokenIndex++;
       // A lookaround is modeled as a dead-end branch, which is tried each time the search gets
       // here.
-      return /^\(\?<?[=!]/u.test(token) ? { ...this.#parseAssertion(), first: groupFragment.first } : groupFragment;
+      return /^\(\?<?[=!]/u.test(token) ? { ...this.#recordAssertion(), first: groupFragment.first } : groupFragment;
     }
-    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#parseAssertion();
+    if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#recordAssertion();
     const state = this.#addState(
       token === '^' ? TEXT_START_BIT : token === '$' ? TEXT_END_BIT : this.#characterMaskOf(token),
     );
     return { first: [state], last: [state], isNullable: false };
   }
 
-  #parseAssertion(): Part {
+  #recordAssertion(): Fragment {
     this.#canFailLate ||= this.#hasRepeat;
     return EMPTY_FRAGMENT;
   }
@@ -237,29 +237,29 @@ class Automaton {
    * Applies the quantifier that follows a piece of the pattern, such as `+` or `{2,9}`, if there is
    * one. `firstState` is the index of the first state that belongs to that piece.
    */
-  #parseQuantifier(part: Part, firstState: number): Part {
-    const [, quantifierSign, least = '', comma, most = ''] =
+  #parseQuantifier(part: Fragment, firstState: number): Fragment {
+    const [, quantifierSign, minText = '', comma, maxText = ''] =
       /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#tokenIndex] ?? '') ?? [];
-    if (quantifierSign === undefined && least === '') return part;
+    if (quantifierSign === undefined && minText === '') return part;
     this.#tokenIndex++;
     const isOptional =
       part.isNullable ||
       quantifierSign === '*' ||
       quantifierSign === '?' ||
-      (quantifierSign === undefined && Number(least) === 0);
+      (quantifierSign === undefined && Number(minText) === 0);
     const maxRepeats =
       quantifierSign === '?'
         ? 1
-        : quantifierSign !== undefined || (comma !== '' && most === '')
+        : quantifierSign !== undefined || (comma !== '' && maxText === '')
           ? Infinity
-          : Number(comma === '' ? least : most);
+          : Number(comma === '' ? minText : maxText);
     if (maxRepeats === 0) return EMPTY_FRAGMENT;
     if (maxRepeats === 1) return { ...part, isNullable: isOptional };
     const isSingleState = this.#edges.length === firstState + 1 && !part.isNullable;
     this.#hasRepeat = true;
     const isGroup = this.#tokens[this.#tokenIndex - 2] === ')';
     const isGroupLoop = this.#repeatMode === 'groupLoops' && maxRepeats > 2 && isGroup;
-    this.#canFailLate ||= isGroup && Number(least) > 2;
+    this.#canFailLate ||= isGroup && Number(minText) > 2;
     if (maxRepeats === Infinity || isGroupLoop || (maxRepeats > MAX_NON_LOOP_REPEATS && !isSingleState)) {
       this.#addEdges(part, part);
       return { ...part, isNullable: isOptional };
@@ -269,7 +269,7 @@ class Automaton {
     return { ...this.#concatenate(part, secondRepeat), isNullable: isOptional };
   }
 
-  #concatenate(left: Part, right: Part): Part {
+  #concatenate(left: Fragment, right: Fragment): Fragment {
     this.#addEdges(left, right);
     return {
       first: left.isNullable ? [...left.first, ...right.first] : left.first,
@@ -278,7 +278,7 @@ class Automaton {
     };
   }
 
-  #addEdges({ last }: Part, { first }: Part): void {
+  #addEdges({ last }: Fragment, { first }: Fragment): void {
     for (const fromState of last) {
       for (const toState of first) {
         if (this.#edges[fromState]?.has(toState) === true) this.#duplicateEdges.push([fromState, toState]);
@@ -298,7 +298,7 @@ class Automaton {
    * Duplicates a piece of the pattern, and returns the copy. The piece consists of all states from
    * index `firstState` on.
    */
-  #copyFragment({ first, last, isNullable }: Part, firstState: number): Part {
+  #copyFragment({ first, last, isNullable }: Fragment, firstState: number): Fragment {
     const stateOffset = this.#edges.length - firstState;
     for (let state = firstState; state < firstState + stateOffset; state++)
       this.#addState(this.#characterMasks[state] as bigint);
@@ -355,13 +355,13 @@ class Automaton {
    */
   #canReachGoal(start: readonly number[], isGoal: (states: readonly number[]) => boolean): boolean {
     const seenStateKeys = new Set<string>();
-    const pendingStates = [start];
-    for (let states = pendingStates.pop(); states !== undefined; states = pendingStates.pop()) {
+    const pendingCombinations = [start];
+    for (let states = pendingCombinations.pop(); states !== undefined; states = pendingCombinations.pop()) {
       for (const nextStates of this.#successors(states)) {
         this.#countStep();
         if (isGoal(nextStates)) return true;
         const key = nextStates.join();
-        if (!seenStateKeys.has(key)) pendingStates.push(nextStates);
+        if (!seenStateKeys.has(key)) pendingCombinations.push(nextStates);
         seenStateKeys.add(key);
       }
     }

@@ -189,10 +189,11 @@ function targetsOf(value: unknown, conditions: readonly string[]): readonly stri
 }
 
 function sourcesOf(built: string): readonly string[] {
-  const [, stem, scriptModulePrefix, typesModulePrefix] = /^(.*)\.(?:([cm]?)js|d\.([cm]?)ts)$/su.exec(built) ?? [];
+  const [, stem, scriptExtensionPrefix, typesExtensionPrefix] =
+    /^(.*)\.(?:([cm]?)js|d\.([cm]?)ts)$/su.exec(built) ?? [];
   if (stem === undefined) return [];
-  const modulePrefix = scriptModulePrefix ?? typesModulePrefix;
-  return modulePrefix ? [`${stem}.${modulePrefix}ts`] : [`${stem}.tsx`, `${stem}.ts`];
+  const extensionPrefix = scriptExtensionPrefix ?? typesExtensionPrefix;
+  return extensionPrefix ? [`${stem}.${extensionPrefix}ts`] : [`${stem}.tsx`, `${stem}.ts`];
 }
 
 interface PatternMatch {

@@ -198,8 +198,12 @@ export class TypeReader {
     if (declaredProperty.annotation === undefined || declaration?.type === undefined)
       return { ...property, preserved: declaredProperty.limits.length > 0 ? 'tags' : 'nothing' };
     const writtenType = this.#compiler.checker.getTypeFromTypeNode(declaration.type);
-    const [writtenMembers, now] = [this.#presentMembersOf(writtenType), this.#presentMembersOf(actual)];
-    if (now.length > 0 && writtenMembers.length === now.length && writtenMembers.every((one) => now.includes(one)))
+    const [writtenMembers, actualMembers] = [this.#presentMembersOf(writtenType), this.#presentMembersOf(actual)];
+    if (
+      actualMembers.length > 0 &&
+      writtenMembers.length === actualMembers.length &&
+      writtenMembers.every((one) => actualMembers.includes(one))
+    )
       return { ...property, preserved: 'type' };
     const fitsTags =
       declaredProperty.limits.length > 0 &&

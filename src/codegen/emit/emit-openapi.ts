@@ -53,12 +53,12 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
         ...operation,
         requestBody: { required: true, content: { 'application/json': { schema: schemas.ofFields(parameters) } } },
       };
-      const getOperation = {
+      const overridesForGet = {
         operationId: `${operation.operationId}.get`,
         parameters: parameters.map((one) => queryParameter(one, schemas)),
       };
       paths[path] = method.safe
-        ? { get: { ...operation, ...getOperation }, post: postOperation }
+        ? { get: { ...operation, ...overridesForGet }, post: postOperation }
         : { post: postOperation };
     }
   }
@@ -261,10 +261,10 @@ class Schemas {
     if (bareType.kind === 'scalar') return { ...scalarSchema(bareType.scalar, limits), ...patternsOf(limitLayers) };
     const isList =
       bareType.kind === 'list' || bareType.kind === 'set' || (bareType.kind === 'map' && !hasTextKeys(bareType));
-    const { minLength: least, maxLength: most } = limits;
+    const { minLength: minCount, maxLength: maxCount } = limits;
     return {
       ...this.of(type.inner),
-      ...(isList ? { minItems: least, maxItems: most } : { minProperties: least, maxProperties: most }),
+      ...(isList ? { minItems: minCount, maxItems: maxCount } : { minProperties: minCount, maxProperties: maxCount }),
     };
   }
 
@@ -477,9 +477,9 @@ const NON_FINITE_NUMBERS_NOTE =
  * Returns the schema of a bigint. It is sent as a string, because large JSON numbers lose
  * precision, but a safe integer may also be sent as a number.
  */
-function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {
-  const lowerBound = min === undefined || (least !== undefined && min < least) ? least : BigInt(Math.ceil(min));
-  const upperBound = max === undefined || (most !== undefined && max > most) ? most : BigInt(Math.floor(max));
+function bigintSchema(typeMin: bigint | undefined, typeMax: bigint | undefined, { min, max }: Limits): JsonSchema {
+  const lowerBound = min === undefined || (typeMin !== undefined && min < typeMin) ? typeMin : BigInt(Math.ceil(min));
+  const upperBound = max === undefined || (typeMax !== undefined && max > typeMax) ? typeMax : BigInt(Math.floor(max));
   return {
     type: ['string', 'integer'],
     pattern: integerPattern(lowerBound, upperBound),

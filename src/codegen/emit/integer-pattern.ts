@@ -33,13 +33,13 @@ function naturalRangePatterns(from: bigint, to: bigint | undefined): string[] {
     )
       blockSize *= 10n;
     const leadingDigits = blockStart / blockSize;
-    const firstDigit = leadingDigits % 10n;
-    const maxFittingDigit = firstDigit + (to - blockStart + 1n) / blockSize - 1n;
-    const lastDigit = maxFittingDigit < 9n ? maxFittingDigit : 9n;
+    const lowestDigit = leadingDigits % 10n;
+    const maxFittingDigit = lowestDigit + (to - blockStart + 1n) / blockSize - 1n;
+    const highestDigit = maxFittingDigit < 9n ? maxFittingDigit : 9n;
     blockPatterns.push(
-      `${leadingDigits < 10n ? '' : leadingDigits / 10n}${firstDigit === lastDigit ? firstDigit : `[${firstDigit}-${lastDigit}]`}${freeDigitCount === 0 ? '' : `[0-9]{${freeDigitCount}}`}`,
+      `${leadingDigits < 10n ? '' : leadingDigits / 10n}${lowestDigit === highestDigit ? lowestDigit : `[${lowestDigit}-${highestDigit}]`}${freeDigitCount === 0 ? '' : `[0-9]{${freeDigitCount}}`}`,
     );
-    blockStart += (lastDigit - firstDigit + 1n) * blockSize;
+    blockStart += (highestDigit - lowestDigit + 1n) * blockSize;
   }
   return blockPatterns;
 }

@@ -528,12 +528,13 @@ export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPl
   ];
 }
 
-function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace): readonly LimitCheck[] {
+function rangeChecks(bareType: BareType, { min, max }: Limits, { local }: LimitPlace): readonly LimitCheck[] {
   if (min === undefined && max === undefined) return [];
-  const isBigint = bare.kind === 'scalar' && bare.scalar !== 'json' && SCALAR_TEXTS[bare.scalar] === 'bigint';
+  const isBigint =
+    bareType.kind === 'scalar' && bareType.scalar !== 'json' && SCALAR_TEXTS[bareType.scalar] === 'bigint';
   // A float32 is rounded when it is sent, which can move a value at the limit just outside of it.
   // So the bounds are widened to include their rounded values.
-  const roundToType = bare.kind === 'scalar' && bare.scalar === 'float32' ? Math.fround : Number;
+  const roundToType = bareType.kind === 'scalar' && bareType.scalar === 'float32' ? Math.fround : Number;
   const inRangeTests = [
     ...(min === undefined ? [] : [`${local} >= ${Math.min(min, roundToType(min))}`]),
     ...(max === undefined ? [] : [`${local} <= ${Math.max(max, roundToType(max))}`]),
@@ -545,22 +546,22 @@ function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace
 
 function lengthChecks(
   file: FileWriter,
-  bare: BareType,
+  bareType: BareType,
   place: LimitPlace & { readonly limits: Limits },
 ): readonly LimitCheck[] {
   const { local, isCount = false } = place;
   const { minLength, maxLength } = place.limits;
   if (minLength === undefined && maxLength === undefined) return [];
-  const [sizeProperty, sizeUnit] = SIZE_PROPERTIES[bare.kind === 'scalar' ? bare.scalar : bare.kind] ?? [
+  const [sizeProperty, sizeUnit] = SIZE_PROPERTIES[bareType.kind === 'scalar' ? bareType.scalar : bareType.kind] ?? [
     'length',
     'items',
   ];
   const sizeExpression = isCount
     ? local
-    : bare.kind === 'record'
+    : bareType.kind === 'record'
       ? `Object.keys(${local}).length`
       : `${local}.${sizeProperty}`;
-  const isText = bare.kind === 'scalar' && bare.scalar === 'string';
+  const isText = bareType.kind === 'scalar' && bareType.scalar === 'string';
   const outOfRangeTests = [
     minLength === undefined
       ? ''

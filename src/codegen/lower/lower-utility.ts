@@ -88,15 +88,15 @@ class Utility {
    * `undefined`.
    */
   filter(subject: TypeModel, argument: TypeModel): TypeModel | undefined {
-    const namedValues = membersOf(argument).flatMap(plainValues);
-    if (namedValues.includes(NOT_A_LITERAL))
+    const argumentValues = membersOf(argument).flatMap(plainValues);
+    if (argumentValues.includes(NOT_A_LITERAL))
       return this.#lowering.refuse(
         this.#typeLocation.node,
         this.#typeLocation.place,
         needsChecker(`'${this.#utilityName}' of other types than literals`),
       );
     const keepsValue = (value: PlainValue): boolean =>
-      namedValues.includes(value) === (this.#utilityName === 'Extract');
+      argumentValues.includes(value) === (this.#utilityName === 'Extract');
     const keptMembers = membersOf(subject).flatMap((member): readonly TypeModel[] => {
       const unwrappedType = unwrapAlias(member);
       if (unwrappedType.kind === 'literals')

@@ -78,8 +78,8 @@ export class ReadAhead implements Events {
 
   #read(): Promise<Result> {
     if (this.#state === 'idle') this.#state = 'reading';
-    const nextEvent = this.#source.next();
-    nextEvent.then(
+    const nextResult = this.#source.next();
+    nextResult.then(
       (result) => {
         if (result.done || this.#state === 'ended') return this.#end();
         this.#state = 'idle';
@@ -88,7 +88,7 @@ export class ReadAhead implements Events {
       },
       () => this.#end(),
     );
-    return nextEvent;
+    return nextResult;
   }
 
   #onDeadlock(): void {

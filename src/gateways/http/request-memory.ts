@@ -87,9 +87,13 @@ export class RequestMemory {
   }
 
   async #waitForMemory(waiters: Waiters, request: AbortSignal): Promise<void> {
-    const resumeSignal = new Deferred<void>();
-    waiters.set(request, resumeSignal);
-    const outcome = await waitFor(resumeSignal.promise, { clock: this.#clock, ms: STALL_TIMEOUT_MS, signal: request });
+    const memoryAvailable = new Deferred<void>();
+    waiters.set(request, memoryAvailable);
+    const outcome = await waitFor(memoryAvailable.promise, {
+      clock: this.#clock,
+      ms: STALL_TIMEOUT_MS,
+      signal: request,
+    });
     waiters.delete(request);
     if (outcome === 'done') return;
     if (outcome === 'aborted') throw disconnectedError();

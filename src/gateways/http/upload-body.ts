@@ -18,7 +18,7 @@ import { iterateBody } from './shared-body.ts';
 export class UploadBody {
   readonly #chunks: AsyncIterator<Uint8Array> | Iterator<Uint8Array>;
   readonly #runtime: Runtime;
-  readonly #endController = new AbortController();
+  readonly #cancelController = new AbortController();
   /**
    * The result for the next `read()`: a read that has already started, or the remainder of a large
    * chunk.
@@ -37,15 +37,15 @@ export class UploadBody {
     // into flowing mode, so chunks would otherwise be lost.
     this.#nextChunk = this.#pullChunk();
     this.#nextChunk.catch(() => undefined);
-    if (disconnected.aborted) this.#endController.abort(disconnected.reason);
-    else onAbort(disconnected, () => this.#endController.abort(disconnected.reason));
+    if (disconnected.aborted) this.#cancelController.abort(disconnected.reason);
+    else onAbort(disconnected, () => this.#cancelController.abort(disconnected.reason));
   }
 
   /**
    * The signal that cancels the call. It aborts when the client disconnects or the upload fails.
    */
   get signal(): AbortSignal {
-    return this.#endController.signal;
+    return this.#cancelController.signal;
   }
 
   get isOver(): boolean {
@@ -92,7 +92,7 @@ export class UploadBody {
    */
   fail(error: RpcError): void {
     if (!this.signal.aborted) this.#failure = error;
-    this.#endController.abort(error);
+    this.#cancelController.abort(error);
     this.close();
   }
 

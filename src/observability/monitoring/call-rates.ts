@@ -54,13 +54,13 @@ interface DurationGroup {
 export function servedBetween(before: CallReport, after: CallReport): readonly ServedCalls[] {
   const methodsBefore = new Map(before.methods.map((method) => [method.name, method]));
   return after.methods.flatMap((method) => {
-    const earlierReport = methodsBefore.get(method.name);
-    const durations = durationsBetween(earlierReport, method);
+    const earlierMethod = methodsBefore.get(method.name);
+    const durations = durationsBetween(earlierMethod, method);
     const callCount = durations.reduce((sum, bucket) => sum + bucket.count, 0);
     if (callCount === 0 && method.active === 0) return [];
     const elapsedSeconds = (after.atMs - before.atMs) / 1_000;
-    const failedCount = method.failed - (earlierReport?.failed ?? 0);
-    const faultCount = faultsOf(method.name, method) - faultsOf(method.name, earlierReport);
+    const failedCount = method.failed - (earlierMethod?.failed ?? 0);
+    const faultCount = faultsOf(method.name, method) - faultsOf(method.name, earlierMethod);
     return [
       {
         method: method.name,

@@ -151,7 +151,7 @@ export class LiveOverview {
   #sizeBudgetFor(nodeId: string): number {
     let sizeBudget = MAX_TOTAL_REPORT_SIZE;
     for (const [otherNodeId, reports] of this.#reportsByNode)
-      if (otherNodeId !== nodeId) sizeBudget -= reports.reduce((most, { size }) => Math.max(most, size), 0);
+      if (otherNodeId !== nodeId) sizeBudget -= reports.reduce((largest, { size }) => Math.max(largest, size), 0);
     return Math.min(sizeBudget, MAX_TOTAL_REPORT_SIZE / 4);
   }
 }

@@ -271,7 +271,7 @@ type Utilization = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 
 function utilizationOf(services: readonly NodeService[], outside: OutsideReport | undefined): Utilization {
   const slotShare = services.reduce(
-    (most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most),
+    (highest, { usedSlots = 0, capacity }) => (capacity ? Math.max(highest, usedSlots / capacity) : highest),
     0,
   );
   // A request that waits for a model is also counted under the service that carries model requests,
@@ -310,7 +310,7 @@ function nodeOverview(
 
 /** The {@link NodeOverview.ownFaultShare} of each node that has served calls, by node id. */
 function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string, number> {
-  const callsByWorker = groupBy(
+  const callsByNodeAndMethod = groupBy(
     responsive.flatMap(({ served }) => served),
     ({ nodeId, method }) => keyOf({ to: nodeId, method }),
   );
@@ -320,7 +320,7 @@ function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string
   const faultsPerSecond = (calls: OutgoingRate): number =>
     calls.to === calls.from
       ? 0
-      : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(callsByWorker.get(keyOf(calls)) ?? []));
+      : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(callsByNodeAndMethod.get(keyOf(calls)) ?? []));
   return new Map(
     responsive.flatMap(({ served, made }) => {
       const [firstServed] = served;
@@ -435,7 +435,7 @@ function unexplainedShares(
   const shares = new Map<ServedCalls, number>();
   for (const [name, replicas] of groupBy(servedCalls, ({ method }) => method)) {
     const methods = [name, anyMethodOf(serviceOf(name))];
-    const replicaCounts = replicas.map((calls) => {
+    const callCountsPerReplica = replicas.map((calls) => {
       const knownCallerRates = methods.flatMap(
         (method) => ratesByTarget.get(keyOf({ to: calls.nodeId, method })) ?? [],
       );
@@ -449,12 +449,13 @@ function unexplainedShares(
       };
     });
     const noiseThreshold = Math.max(
-      MIN_UNEXPLAINED_SHARE * sumOf(replicaCounts, ({ served }) => served),
+      MIN_UNEXPLAINED_SHARE * sumOf(callCountsPerReplica, ({ served }) => served),
       Math.sqrt(sumOf(replicas, ({ count }) => count)),
     );
     const hasUnexplainedCalls =
-      !methods.some((method) => calledMethods.has(method)) || sumOf(replicaCounts, ({ rest }) => rest) > noiseThreshold;
-    for (const { calls, served, rest } of replicaCounts)
+      !methods.some((method) => calledMethods.has(method)) ||
+      sumOf(callCountsPerReplica, ({ rest }) => rest) > noiseThreshold;
+    for (const { calls, served, rest } of callCountsPerReplica)
       if (rest > MIN_UNEXPLAINED_SHARE * served && (hasUnexplainedCalls || rest > 3 * Math.sqrt(served)))
         shares.set(calls, rest / served);
   }

@@ -99,10 +99,10 @@ export function servicesOfNodes(
       const services =
         reported.get(node.nodeId) ??
         [...new Set([...taggedServices(node), ...callsByService.keys()])].map((name) => partialService(name, 0));
-      const completedServices = services.map((service) =>
+      const servicesWithSlots = services.map((service) =>
         withTaggedCapacity(withCallsTo(service, callsByService.get(service.name) ?? []), node),
       );
-      return [node.nodeId, [...completedServices, ...pathRows(completedServices, node)]];
+      return [node.nodeId, [...servicesWithSlots, ...pathRows(servicesWithSlots, node)]];
     }),
   );
 }

@@ -219,8 +219,8 @@ export class CompletionStream implements StreamReader {
 
   #passError(data: string): string {
     const event = parseJson(data);
-    const skips = this.#hasContent ? undefined : this.#options.skips;
-    this.failure = isObject(event) ? failureInEvent(event, data, skips) : undefined;
+    const shouldWithhold = this.#hasContent ? undefined : this.#options.skips;
+    this.failure = isObject(event) ? failureInEvent(event, data, shouldWithhold) : undefined;
     if (this.failure) return '';
     this.#isEnded = true;
     return toErrorEvent(data);
@@ -264,7 +264,7 @@ export class CompletionStream implements StreamReader {
       for (const anyChoice of chunk.choices) if (anyChoice?.finish_reason) this.#finishedChoiceCount++;
     if (this.#finishedChoiceCount > 0) this.#recordTokenCounts(chunk);
     if (this.#resumePoint) return `data: ${JSON.stringify(chunk)}\n\n`;
-    if (visibleText !== '' && reasoning === '' && !otherContent && sentContent.tokens % TOKENS_PER_TEMPLATE === 2)
+    if (visibleText !== '' && reasoning === '' && !otherContent && sentContent.tokens % TEMPLATE_INTERVAL_TOKENS === 2)
       this.#eventTemplate = EventTemplate.from(text, visibleText, contentOfEvent);
     return text;
   }
@@ -381,7 +381,7 @@ export const DONE = 'data: [DONE]\n\n';
  * wasted work if no two events of a server have the same form. The first attempt is made at the
  * second token, because the first token's event often also contains the role.
  */
-const TOKENS_PER_TEMPLATE = 16;
+const TEMPLATE_INTERVAL_TOKENS = 16;
 const REASONING_FIELDS = ['reasoning_content', 'reasoning'];
 /**
  * The fields of a delta other than text and reasoning. A response that contains such a field cannot

@@ -35,7 +35,7 @@ export class DirectServer implements WorkerClient {
   #state: ServerState | undefined;
   #tags: Tags = {};
   #capacity = Number.POSITIVE_INFINITY;
-  #callsInFlight = 0;
+  #usedSlots = 0;
 
   constructor(server: ModelServer, node: ClusterNode, capacity: number | 'auto' | undefined) {
     this.#server = server;
@@ -81,13 +81,13 @@ export class DirectServer implements WorkerClient {
       timer?.cancel();
       removeAbortListener?.();
       if (!takesSlot) return;
-      this.#callsInFlight--;
+      this.#usedSlots--;
       if (typeof this.#concurrencyLimit !== 'object' || error !== undefined) return;
       this.#concurrencyLimit.recordDuration(startedAt, clock.now());
       if (this.#concurrencyLimit.max !== this.#capacity) this.#publishState();
     };
     const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
-    if (takesSlot && ++this.#callsInFlight >= this.#capacity && typeof this.#concurrencyLimit === 'object')
+    if (takesSlot && ++this.#usedSlots >= this.#capacity && typeof this.#concurrencyLimit === 'object')
       this.#concurrencyLimit.recordLimitReached();
     if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
@@ -138,7 +138,7 @@ export class DirectServer implements WorkerClient {
    */
   #slots(): readonly Slots[] {
     const names = [MODEL_SERVICE, ...Object.keys(this.#tags).filter((key) => key.startsWith(MODEL_TAG_PREFIX))];
-    return names.map((name) => ({ name, used: this.#callsInFlight, capacity: this.#isReady ? this.#capacity : 0 }));
+    return names.map((name) => ({ name, used: this.#usedSlots, capacity: this.#isReady ? this.#capacity : 0 }));
   }
 }
 

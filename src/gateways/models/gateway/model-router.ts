@@ -103,10 +103,10 @@ export class ModelRouter {
     this.#bodyMemory = new BodyMemory(runtime, { maxBodyBytes, maxBufferedBytes });
     serviceMeters.isModelGateway = true;
     serviceMeters.callers.add(() => {
-      const requestsByModel = new Map(catalog.models.map(({ name }) => [MODEL_TAG_PREFIX + name, 0]));
+      const requestCountsByMeter = new Map(catalog.models.map(({ name }) => [MODEL_TAG_PREFIX + name, 0]));
       for (const name of this.#meterNameByRequest.values())
-        requestsByModel.set(name, (requestsByModel.get(name) ?? 0) + 1);
-      return [...requestsByModel].map(([name, count]) => ({
+        requestCountsByMeter.set(name, (requestCountsByMeter.get(name) ?? 0) + 1);
+      return [...requestCountsByMeter].map(([name, count]) => ({
         name,
         count: Math.max(0, count - (serviceMeters.byName.get(name)?.waiting ?? 0)),
       }));

@@ -465,11 +465,11 @@ export class PoolRequest {
     });
   }
 
-  #toRefusal(error: RpcError, skips: ShouldWithholdRefusal): RpcError | undefined {
+  #toRefusal(error: RpcError, shouldWithhold: ShouldWithholdRefusal): RpcError | undefined {
     const { dialect, options } = this.#routedRequest;
     const publicError = this.#settings.toPublic(error, options.signal);
     const body = Buffer.from(JSON.stringify(dialect.errorBody(publicError)));
-    if (!skips(publicError.status, body)) return undefined;
+    if (!shouldWithhold(publicError.status, body)) return undefined;
     return serverRefused({ status: publicError.status, headers: Object.entries(JSON_HEADERS), body });
   }
 

@@ -17,7 +17,7 @@ import type { DirectServer } from './direct-server.ts';
  * counts as full, so the fallback gets requests only when the server fails.
  */
 export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, logger: Logger): void {
-  const warnedKeys = new Map<string, true>();
+  const warnedServers = new Map<string, true>();
   // A fallback that has not listed its models yet is assumed to have every model.
   const isFallbackFor = (fallback: Worker, server: Worker): boolean => {
     const [fallbackOffers, serverOffers] = [catalog.offersAt(fallback), catalog.offersAt(server)];
@@ -31,9 +31,12 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
     const fallbackServers = registry.poolOf(isFallback).matching;
     for (const server of fallbackServers.length === 0 ? [] : registry.poolOf(isNeverFull).matching) {
       const serverFields = serverNames(server);
-      if (warnedKeys.has(serverFields.server) || !fallbackServers.some((fallback) => isFallbackFor(fallback, server)))
+      if (
+        warnedServers.has(serverFields.server) ||
+        !fallbackServers.some((fallback) => isFallbackFor(fallback, server))
+      )
         continue;
-      keepRecent(warnedKeys, { key: serverFields.server, value: true, limit: MAX_WARNED_KEYS });
+      keepRecent(warnedServers, { key: serverFields.server, value: true, limit: MAX_WARNED_SERVERS });
       logger.warn(
         'the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity',
         serverFields,
@@ -70,4 +73,4 @@ function isNeverFull(tags: Tags): boolean {
   return !isFallback(tags) && isServing(tags, MODEL_SERVICE) && !(CAPACITY_TAG_PREFIX + MODEL_SERVICE in tags);
 }
 
-const MAX_WARNED_KEYS = 10_000;
+const MAX_WARNED_SERVERS = 10_000;

@@ -23,13 +23,13 @@ export class PassedStream implements StreamReader {
   readonly #maxLength: number;
   readonly #splitter: EventSplitter;
   readonly #shouldWithhold: ShouldWithholdRefusal;
-  #withheldText = '';
+  #heldText = '';
   #hasContent = false;
   /** The event in which the server reported its failure. */
   #failedEvent: string | undefined;
 
-  constructor(format: StreamFormat, maxLength: number, skips: ShouldWithholdRefusal) {
-    this.#shouldWithhold = skips;
+  constructor(format: StreamFormat, maxLength: number, shouldWithhold: ShouldWithholdRefusal) {
+    this.#shouldWithhold = shouldWithhold;
     this.#format = format;
     this.#isLineDelimited = format.contentType === 'application/x-ndjson';
     this.#maxLength = maxLength;
@@ -37,7 +37,7 @@ export class PassedStream implements StreamReader {
   }
 
   get isHolding(): boolean {
-    return this.#withheldText !== '' && !this.#isLineDelimited;
+    return this.#heldText !== '' && !this.#isLineDelimited;
   }
 
   get whyNotResumable(): string | undefined {
@@ -55,7 +55,7 @@ export class PassedStream implements StreamReader {
   pass(bytes: Uint8Array): string {
     let outputText = '';
     for (const event of this.#splitter.split(bytes)) if (!this.failure) outputText += this.#passEvent(event);
-    if (this.#splitter.unfinished.length + this.#withheldText.length > this.#maxLength)
+    if (this.#splitter.unfinished.length + this.#heldText.length > this.#maxLength)
       this.failure ??= serverFailed('invalid', 'sent an event without an end');
     return outputText;
   }
@@ -66,7 +66,7 @@ export class PassedStream implements StreamReader {
     const isWhole = this.isComplete || !this.#format.isLast || parseJson(this.#dataOf(unfinished) ?? '') !== undefined;
     const lastEventText = unfinished !== '' && isWhole ? this.#passEvent(unfinished) : '';
     if (!this.isComplete && this.#format.isLast) this.failure ??= serverFailed('broke_off', 'ended its stream early');
-    return this.failure ? lastEventText : this.#withheldText + lastEventText;
+    return this.failure ? lastEventText : this.#heldText + lastEventText;
   }
 
   #passEvent(text: string): string {
@@ -82,9 +82,9 @@ export class PassedStream implements StreamReader {
       else this.#hasContent ||= !isProgress && !this.#format.preambleTypes?.includes(eventType);
     }
     if (this.failure) return '';
-    const outputText = this.#withheldText + text;
+    const outputText = this.#heldText + text;
     const shouldHoldEvent = !this.#hasContent && !isProgress;
-    this.#withheldText = shouldHoldEvent ? outputText : '';
+    this.#heldText = shouldHoldEvent ? outputText : '';
     return shouldHoldEvent ? '' : outputText;
   }
 

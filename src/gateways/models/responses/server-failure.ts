@@ -101,21 +101,21 @@ export function isRefusalStatus(status: number): boolean {
 }
 
 /**
- * Converts an error event into a failure of the server, or into a refusal that `skips` withholds
- * from the client. Returns undefined if the event should be passed on to the client. `data` is the
- * event's JSON text.
+ * Converts an error event into a failure of the server, or into a refusal that `shouldWithhold`
+ * keeps from the client. Returns undefined if the event should be passed on to the client. `data`
+ * is the event's JSON text.
  */
 export function failureInEvent(
   event: JsonObject,
   data: string | Buffer,
-  skips?: ShouldWithholdRefusal,
+  shouldWithhold?: ShouldWithholdRefusal,
 ): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code))
     ? Number(code)
     : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
   const body = typeof data === 'string' ? Buffer.from(data) : data;
-  if (isRefusalStatus(status) && !skips?.(status, body)) return undefined;
+  if (isRefusalStatus(status) && !shouldWithhold?.(status, body)) return undefined;
   const response = { status, headers: [['content-type', 'application/json'] as const], body };
   return isRefusalStatus(status)
     ? serverRefused(response)

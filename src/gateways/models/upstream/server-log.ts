@@ -23,7 +23,7 @@ export class ServerLog {
    * The names of the servers that have already caused a warning that they may not support
    * `--resume`.
    */
-  readonly #warnedKeys = new Map<string, true>();
+  readonly #warnedServers = new Map<string, true>();
 
   constructor(logger: Logger, resumes: boolean) {
     this.#logger = logger;
@@ -75,8 +75,8 @@ export class ServerLog {
   }
 
   #warnOfResume(fields: ServerFields): void {
-    if (this.#warnedKeys.has(fields.server)) return;
-    keepRecent(this.#warnedKeys, { key: fields.server, value: true, limit: MAX_WARNED_KEYS });
+    if (this.#warnedServers.has(fields.server)) return;
+    keepRecent(this.#warnedServers, { key: fields.server, value: true, limit: MAX_WARNED_SERVERS });
     const message =
       'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/models.md';
     this.#logger.warn(message, fields);
@@ -111,4 +111,4 @@ export function namesText(names: readonly string[]): string | undefined {
 }
 
 const MAX_SHOWN_NAMES = 8;
-const MAX_WARNED_KEYS = 10_000;
+const MAX_WARNED_SERVERS = 10_000;
