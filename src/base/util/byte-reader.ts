@@ -267,10 +267,10 @@ export class ByteReader {
 
   /** Reads everything that is left, usually as a view of the input. */
   readRest(): Buffer {
-    const remainingBytes = this.readRawView(this.remaining);
-    if (!this.isSharing) return copyIfSmallView(remainingBytes);
-    this.lend(remainingBytes.length);
-    return remainingBytes;
+    const restView = this.readRawView(this.remaining);
+    if (!this.isSharing) return copyIfSmallView(restView);
+    this.lend(restView.length);
+    return restView;
   }
 
   /**

@@ -358,8 +358,8 @@ const sharedReader = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
  * A shared promise executor, which saves allocating a closure for each call.
- * `new Promise(settlers.capture)` stores the new promise's `resolve` and `reject` functions here,
- * and the call copies them immediately.
+ * `new Promise(promiseSettlers.capture)` stores the new promise's `resolve` and `reject` functions
+ * here, and the call copies them immediately.
  */
 const promiseSettlers = {
   resolve: (_value: unknown): void => undefined,

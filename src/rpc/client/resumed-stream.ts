@@ -213,9 +213,9 @@ class StreamCalls<TRequest, TResponse> {
     this.#canRestart = this.#hasSingleRequest || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
     this.#progress = new StreamProgress(!this.#hasSingleRequest);
     this.#nextRequest = request;
-    const secondRequest = async (): Promise<unknown> =>
+    const createHedgeRequest = async (): Promise<unknown> =>
       resumeFrom && this.#receivedItems.length === 0 ? resumeFrom(request, []) : this.#nextRequest;
-    this.#openStream = withSecond && isIdempotent && !this.#hasSingleRequest ? withSecond(secondRequest) : stream;
+    this.#openStream = withSecond && isIdempotent && !this.#hasSingleRequest ? withSecond(createHedgeRequest) : stream;
   }
 
   /** Makes the next call. */

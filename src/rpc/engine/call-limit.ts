@@ -128,13 +128,18 @@ export class CallLimit {
   keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, durationMs: number): void {
     const [nextWaitingClient] = this.#waitingClients;
     if (nextWaitingClient === undefined || priorityOf(call.metadata) <= nextWaitingClient.priority) return;
-    const leaveQueue = (): void => {
+    const releaseReservation = (): void => {
       expiryTimer.cancel();
       this.#reservedClients.delete(client);
       this.#reserveFreeSlots();
     };
-    const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave: leaveQueue };
-    const expiryTimer = this.#clock.schedule(Math.min(durationMs / 4, MAX_URGENT_RESERVATION_MS), leaveQueue, {
+    const client: WaitingClient = {
+      peer: call.peer,
+      priority: 0,
+      reservation: new Deferred(),
+      leave: releaseReservation,
+    };
+    const expiryTimer = this.#clock.schedule(Math.min(durationMs / 4, MAX_URGENT_RESERVATION_MS), releaseReservation, {
       unref: true,
     });
     this.#reservedClients.add(client);

@@ -186,7 +186,7 @@ export class UnfinishedMessages {
    */
   #hasWaitingMessage = false;
   /** Whether the oldest message was completed since the last `findStalled`. */
-  #hasCompletedMessage = false;
+  #hasCompletedOldest = false;
 
   constructor(credit: ReceiveCredit) {
     this.credit = credit;
@@ -222,7 +222,7 @@ export class UnfinishedMessages {
   recordComplete(whole: UnfinishedMessage): void {
     this.#lastMessageBytes = whole.message.end;
     this.#preallocationAllowance = Math.min(this.#preallocationAllowance + this.#lastMessageBytes, this.#budgetBytes);
-    if (whole === this.oldest) this.#hasCompletedMessage = true;
+    if (whole === this.oldest) this.#hasCompletedOldest = true;
   }
 
   /**
@@ -298,9 +298,9 @@ export class UnfinishedMessages {
     const stalledCallIds: number[] = [];
     const { credit } = this;
     const exemptMessages = this.#exemptMessages();
-    let hasProgress = this.#hasCompletedMessage || (credit.isUsedUp && credit.memory.withholdsCredit());
-    const hasCompletedMessage = this.#hasCompletedMessage;
-    this.#hasCompletedMessage = false;
+    let hasProgress = this.#hasCompletedOldest || (credit.isUsedUp && credit.memory.withholdsCredit());
+    const hasCompletedOldest = this.#hasCompletedOldest;
+    this.#hasCompletedOldest = false;
     for (let message = this.#messages.first; message; message = message.next) {
       const partialBytes = message.message.partialLength;
       const hasGrown = partialBytes - message.seenLength >= MIN_GROWTH_BYTES;
@@ -310,7 +310,7 @@ export class UnfinishedMessages {
       // sender may be waiting to finish this one first.
       hasProgress ||= message.isHeldBack && credit.memory.isShort();
       const isNotStalled = exemptMessages.includes(message)
-        ? hasGrown || hasCompletedMessage
+        ? hasGrown || hasCompletedOldest
         : hasProgress || message.isHeldBack;
       message.missedChecks = isNotStalled ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalledCallIds.push(message.callId);

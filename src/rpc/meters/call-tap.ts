@@ -38,7 +38,7 @@ export interface TapPage {
  */
 export class CallTap {
   #tappedCalls: TappedCall[] = [];
-  /** The position of `#calls[0]` in the sequence of all calls recorded so far. */
+  /** The position of `#tappedCalls[0]` in the sequence of all calls recorded so far. */
   #firstPosition = 0;
   #timer: ScheduledTask | undefined;
 
@@ -47,7 +47,7 @@ export class CallTap {
   }
 
   record(call: TappedCall): void {
-    if (this.isOn && this.#tappedCalls.push(call) > 2 * MAX_KEPT_CALLS) this.#dropOldest(MAX_KEPT_CALLS);
+    if (this.isOn && this.#tappedCalls.push(call) > 2 * CALLS_KEPT_AFTER_TRIM) this.#dropOldest(CALLS_KEPT_AFTER_TRIM);
   }
 
   read({ position, method, failedOnly }: TapQuery, clock: Clock): TapPage {
@@ -79,5 +79,5 @@ export class CallTap {
 
 /** How long the tap keeps recording after the last `read`. */
 const RECORDING_MS = 30_000;
-const MAX_KEPT_CALLS = 10_000;
+const CALLS_KEPT_AFTER_TRIM = 10_000;
 const MAX_CALLS_PER_PAGE = 500;

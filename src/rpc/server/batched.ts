@@ -106,12 +106,12 @@ class Batches<TRequest, TResponse> {
       const [oldestCall] = this.#waitingCalls;
       if (oldestCall === undefined) return;
       if (this.#waitingCalls.size < maxItems && oldestCall.dueAt > now)
-        return this.#scheduleAdvance(oldestCall.dueAt, clock);
+        return this.#scheduleBatchStart(oldestCall.dueAt, clock);
       void this.#runBatch(this.#takeBatch(), clock);
     }
   }
 
-  #scheduleAdvance(dueAt: number, clock: Clock): void {
+  #scheduleBatchStart(dueAt: number, clock: Clock): void {
     this.#timer ??= clock.schedule(Math.max(0, dueAt - clock.now()), () => {
       this.#timer = undefined;
       this.#startDueBatches(clock, dueAt);

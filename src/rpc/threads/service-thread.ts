@@ -518,20 +518,21 @@ function withRecovery(
   items: AsyncIterator<unknown>,
   recover: (error: unknown) => unknown,
 ): AsyncIterableIterator<unknown> {
-  let recoveredItems: Promise<AsyncIterator<unknown>> | undefined;
+  let replacementIterator: Promise<AsyncIterator<unknown>> | undefined;
   let isClosed = false;
-  const openRecovered = async (error: unknown): Promise<AsyncIterator<unknown>> =>
+  const openReplacement = async (error: unknown): Promise<AsyncIterator<unknown>> =>
     (await recover(error)) as AsyncIterator<unknown>;
-  const readRecovered = async (error: unknown): Promise<IteratorResult<unknown>> => {
+  const readReplacement = async (error: unknown): Promise<IteratorResult<unknown>> => {
     if (isClosed) return DONE;
-    recoveredItems ??= openRecovered(error);
-    return (await recoveredItems).next();
+    replacementIterator ??= openReplacement(error);
+    return (await replacementIterator).next();
   };
   return {
-    next: () => (recoveredItems === undefined ? items.next().catch(readRecovered) : readRecovered(undefined)),
+    next: () => (replacementIterator === undefined ? items.next().catch(readReplacement) : readReplacement(undefined)),
     async return() {
       isClosed = true;
-      const sourceIterator = recoveredItems === undefined ? items : await recoveredItems.catch(() => undefined);
+      const sourceIterator =
+        replacementIterator === undefined ? items : await replacementIterator.catch(() => undefined);
       return (await sourceIterator?.return?.()) ?? DONE;
     },
     [Symbol.asyncIterator]() {

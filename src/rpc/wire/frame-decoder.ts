@@ -181,8 +181,8 @@ export class FrameDecoder {
     }
     if (chunk.length < chunkLength && position < chunkLength) return this.#failDetached();
     if (position < chunk.length && !this.#isStopped) {
-      const remainingBytes = chunk.subarray(position);
-      if (this.#isPaused) this.#unreadInput = toWaitingInput(remainingBytes, isBorrowed);
+      const restOfChunk = chunk.subarray(position);
+      if (this.#isPaused) this.#unreadInput = toWaitingInput(restOfChunk, isBorrowed);
       else this.#bufferPartialFrame(chunk, position);
     }
     return this.#dropChunk();

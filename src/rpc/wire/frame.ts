@@ -246,13 +246,13 @@ export class FrameBuffer {
    */
   #moveToSlab(): Buffer {
     const { writer } = this;
-    const pendingBytes = writer.buffer.subarray(this.#pendingStart, writer.position);
+    const pendingView = writer.buffer.subarray(this.#pendingStart, writer.position);
     if (writer.position > this.#slab.length) {
       this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
       this.#pendingStart = 0;
     }
-    writer.moveTo(this.#slab, this.#pendingStart + pendingBytes.copy(this.#slab, this.#pendingStart));
-    return pendingBytes;
+    writer.moveTo(this.#slab, this.#pendingStart + pendingView.copy(this.#slab, this.#pendingStart));
+    return pendingView;
   }
 
   /**
@@ -275,12 +275,12 @@ export class FrameBuffer {
   take(): Buffer {
     const { writer } = this;
     const { buffer, position } = writer;
-    const pendingBytes = buffer.subarray(this.#pendingStart, position);
-    if (buffer.length > MAX_SLAB_BYTES) return this.#takeFromGrownBuffer(pendingBytes);
+    const pendingView = buffer.subarray(this.#pendingStart, position);
+    if (buffer.length > MAX_SLAB_BYTES) return this.#takeFromGrownBuffer(pendingView);
     this.#slab = buffer;
     this.#pendingStart = position;
     if (buffer.length - position < buffer.length >> 2) this.#beginSlab();
-    return pendingBytes;
+    return pendingView;
   }
 
   /**

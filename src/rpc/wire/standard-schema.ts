@@ -92,7 +92,7 @@ export function responseCodec(
   let deletableDefaults: DeletableDefaults | undefined;
   const checkValue = (value: unknown): unknown => checkReceived(schema, value, root);
   const recordErrorSchema = (value: unknown): unknown => {
-    if (root === 'error' && typeof value === 'object' && value !== null) SCHEMA_BY_DETAILS.set(value, schema);
+    if (root === 'error' && typeof value === 'object' && value !== null) SCHEMA_BY_CODEC_OR_DETAILS.set(value, schema);
     return value;
   };
   const codec: Codec<unknown> = {
@@ -134,7 +134,7 @@ export function responseCodec(
         : recordErrorSchema(valueWithDefaults);
     },
   };
-  SCHEMA_BY_DETAILS.set(codec, schema);
+  SCHEMA_BY_CODEC_OR_DETAILS.set(codec, schema);
   return codec;
 }
 
@@ -201,7 +201,8 @@ class Prepared {
 export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
   const { details } = error;
   return typeof details === 'object' && details !== null
-    ? SCHEMA_BY_DETAILS.has(details) && SCHEMA_BY_DETAILS.get(details) === SCHEMA_BY_DETAILS.get(codec)
+    ? SCHEMA_BY_CODEC_OR_DETAILS.has(details) &&
+        SCHEMA_BY_CODEC_OR_DETAILS.get(details) === SCHEMA_BY_CODEC_OR_DETAILS.get(codec)
     : isCallOutcome(error);
 }
 
@@ -210,7 +211,7 @@ export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
  * schema that decoded it. Schemas are compared instead of codecs, because all methods of a service
  * share one error schema.
  */
-const SCHEMA_BY_DETAILS = new WeakMap<object, StandardSchema>();
+const SCHEMA_BY_CODEC_OR_DETAILS = new WeakMap<object, StandardSchema>();
 
 /**
  * Whether an error has details that match the schema of `codec`. This function is synchronous, so

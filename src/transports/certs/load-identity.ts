@@ -52,8 +52,8 @@ export async function loadIdentity(
   const ca = caPath === undefined ? undefined : await readPemFile(caPath, 'caPath');
   const leaf = checkKeyPair({ cert, key, certName: certPath, keyName: keyPath });
   checkValidity(certPath, leaf, nowMs);
-  const keyPair = { cert: pemText(cert), key: pemText(key) };
-  if (ca === undefined || caPath === undefined) return keyPair;
+  const certificateAndKey = { cert: pemText(cert), key: pemText(key) };
+  if (ca === undefined || caPath === undefined) return certificateAndKey;
   const authorities = parseCertificates(ca, caPath);
   // After an authority has been replaced, the file often contains the old and the new one. Remove
   // expired authorities, because the QUIC engine would continue to trust them.
@@ -61,7 +61,7 @@ export async function loadIdentity(
   if (!unexpiredAuthorities.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
     for (const authority of authorities) checkValidity(caPath, authority, nowMs);
   return {
-    ...keyPair,
+    ...certificateAndKey,
     ca: unexpiredAuthorities.length === authorities.length ? pemText(ca) : unexpiredAuthorities.map(String).join(''),
   };
 }
@@ -91,8 +91,8 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
   expectFolder(folder);
   const { caPath, ...paths } = nodePaths(folder, nodeId);
   if (!existsSync(caPath)) {
-    const keyPair = await loadIdentity(paths, nowMs);
-    if (findSelfSigned(keyPair.cert)) return { ...keyPair, ca: keyPair.cert };
+    const certificateAndKey = await loadIdentity(paths, nowMs);
+    if (findSelfSigned(certificateAndKey.cert)) return { ...certificateAndKey, ca: certificateAndKey.cert };
   }
   // In this case `paths` names the shared development certificate. An error about that file would
   // mislead an operator whose certificates were issued for other node ids.

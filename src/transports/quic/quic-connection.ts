@@ -34,7 +34,7 @@ export class QuicConnection implements Connection, EngineConnection {
   #peer: Peer;
   readonly #socket: QuicSocket;
   readonly #onEnded: (connection: QuicConnection) => void;
-  readonly #onEarlyData: ((connection: QuicConnection) => void) | undefined;
+  readonly #onEarlyDataAllowed: ((connection: QuicConnection) => void) | undefined;
   readonly #lanes = new Set<QuicLane>();
   #handler: ConnectionHandler | undefined;
   #unannouncedLanes: QuicLane[] = [];
@@ -45,7 +45,7 @@ export class QuicConnection implements Connection, EngineConnection {
     this.id = id;
     this.#peer = peer;
     this.#onEnded = onEnded;
-    this.#onEarlyData = onEarly;
+    this.#onEarlyDataAllowed = onEarly;
     socket.connections.set(id, this);
   }
 
@@ -80,7 +80,7 @@ export class QuicConnection implements Connection, EngineConnection {
   }
 
   onEarly(): void {
-    this.#onEarlyData?.(this);
+    this.#onEarlyDataAllowed?.(this);
   }
 
   onConnected(peer: Peer, expiresAt: number): void {

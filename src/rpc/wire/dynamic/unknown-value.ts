@@ -33,12 +33,12 @@ interface ParsedRequest {
  * requests with unknown values.
  */
 function parsedRequest(layout: MethodLayout): ParsedRequest {
-  const cachedRequest = PARSED_REQUESTS.get(layout) ?? {
+  const parsedRequestType = PARSED_REQUESTS.get(layout) ?? {
     type: readLayoutType(layout.request),
     resolve: createResolver(layoutTypes(layout)),
   };
-  PARSED_REQUESTS.set(layout, cachedRequest);
-  return cachedRequest;
+  PARSED_REQUESTS.set(layout, parsedRequestType);
+  return parsedRequestType;
 }
 
 const PARSED_REQUESTS = new WeakMap<MethodLayout, ParsedRequest>();

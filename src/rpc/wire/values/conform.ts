@@ -271,8 +271,8 @@ class TypeChecker {
     }
     if (matches.length === 0) return closestFailure(value, rejections.map(failureOf));
     const mergedValue = matches.reduce(mergeCopies);
-    const intendedRejections = this.#intendedMembers(rejections, value, mergedValue, depth);
-    return intendedRejections.length === 0 ? mergedValue : closestFailure(value, intendedRejections.map(failureOf));
+    const intendedMembers = this.#intendedMembers(rejections, value, mergedValue, depth);
+    return intendedMembers.length === 0 ? mergedValue : closestFailure(value, intendedMembers.map(failureOf));
   }
 
   /**

@@ -282,27 +282,29 @@ export function readShortAscii(bytes: Buffer, start: number, length: number): st
   combinedBits |= byte7;
   if (length === 8)
     return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7);
-  const i = bytes[start + 8] as number;
-  combinedBits |= i;
+  const byte8 = bytes[start + 8] as number;
+  combinedBits |= byte8;
   if (length === 9)
-    return combinedBits > 0x7f ? undefined : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i);
+    return combinedBits > 0x7f
+      ? undefined
+      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, byte8);
   const byte9 = bytes[start + 9] as number;
   combinedBits |= byte9;
   if (length === 10)
     return combinedBits > 0x7f
       ? undefined
-      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9);
+      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, byte8, byte9);
   const byte10 = bytes[start + 10] as number;
   combinedBits |= byte10;
   if (length === 11)
     return combinedBits > 0x7f
       ? undefined
-      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9, byte10);
+      : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, byte8, byte9, byte10);
   const byte11 = bytes[start + 11] as number;
   combinedBits |= byte11;
   return length > 12 || combinedBits > 0x7f
     ? undefined
-    : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, i, byte9, byte10, byte11);
+    : fromCharCode(byte0, byte1, byte2, byte3, byte4, byte5, byte6, byte7, byte8, byte9, byte10, byte11);
 }
 
 /** The longest text that {@link readShortAscii} reads. */

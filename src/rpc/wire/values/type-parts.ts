@@ -7,10 +7,10 @@ import type { LayoutField, LayoutType } from '../type-layout/layout.ts';
 export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = memoize(
   (fields) => {
     const optionalFields = fields.filter((field) => field.optional);
-    const fieldsPerWord: LayoutField[][] = [];
+    const fieldsByWord: LayoutField[][] = [];
     for (let i = 0; i < optionalFields.length; i += FIELDS_PER_WORD)
-      fieldsPerWord.push(optionalFields.slice(i, i + FIELDS_PER_WORD));
-    return fieldsPerWord;
+      fieldsByWord.push(optionalFields.slice(i, i + FIELDS_PER_WORD));
+    return fieldsByWord;
   },
 );
 
