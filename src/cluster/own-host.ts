@@ -26,11 +26,11 @@ export async function findOwnHost(
   const targets = resolvedSeeds
     .flatMap(({ tiers }) => tiers.flat())
     .map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
-  const reachableTargets = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ROUTE_LOOKUPS);
-  const ownIps = (await Promise.all(reachableTargets.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
+  const targetsToLookUp = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ROUTE_LOOKUPS);
+  const ownIps = (await Promise.all(targetsToLookUp.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
     (ip) => ip !== undefined,
   );
-  const isLocalCluster = !reachableTargets.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
+  const isLocalCluster = !targetsToLookUp.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
   return (
     ownIps.find((ip) => !LOOPBACK_PATTERN.test(ip)) ??
     (isLocalCluster ? ownIps[0] : undefined) ??

@@ -306,7 +306,7 @@ export class PhiAccrual {
 
   /** The time at which phi will reach the threshold if the peer stays silent. */
   get crossingMs(): number {
-    return this.#lastContactMs + this.#expectedIntervalMs() + this.#deviationsAtThreshold * this.#deviationMs();
+    return this.#lastContactMs + this.#acceptableSilenceMs() + this.#deviationsAtThreshold * this.#deviationMs();
   }
 
   history(): readonly number[] {
@@ -314,10 +314,10 @@ export class PhiAccrual {
   }
 
   #phiAfterSilence(silenceMs: number): number {
-    return phiOf((silenceMs - this.#expectedIntervalMs()) / this.#deviationMs());
+    return phiOf((silenceMs - this.#acceptableSilenceMs()) / this.#deviationMs());
   }
 
-  #expectedIntervalMs(): number {
+  #acceptableSilenceMs(): number {
     return this.#heartbeatWindow.meanMs + this.#settings.acceptablePauseMs;
   }
 

@@ -81,7 +81,7 @@ interface NodeView {
   readonly atMs: number;
 }
 
-/** Encodes an update as messages of about {@link MAX_PART_LENGTH} characters. */
+/** Encodes an update as messages of about {@link TARGET_PART_LENGTH} characters. */
 function splitIntoMessages(update: ViewPart): readonly Uint8Array[] {
   const messages: Uint8Array[] = [];
   let partLists: Record<'nodes' | 'forgotten' | 'loads', unknown[]> = { nodes: [], forgotten: [], loads: [] };
@@ -90,7 +90,7 @@ function splitIntoMessages(update: ViewPart): readonly Uint8Array[] {
     for (const item of update[name]) {
       partLists[name].push(item);
       partLength += JSON.stringify(item).length;
-      if (partLength < MAX_PART_LENGTH) continue;
+      if (partLength < TARGET_PART_LENGTH) continue;
       messages.push(Buffer.from(JSON.stringify({ ...partLists, hasMore: true })));
       partLists = { nodes: [], forgotten: [], loads: [] };
       partLength = 0;
@@ -124,7 +124,7 @@ function toViewedNode({
 }
 
 const NO_SNAPSHOT_KEY = {};
-const MAX_PART_LENGTH = 65_536;
+const TARGET_PART_LENGTH = 65_536;
 /**
  * Older load reports are not sent, because a caller treats every load that it receives as current.
  */

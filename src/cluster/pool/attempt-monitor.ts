@@ -80,7 +80,7 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#callTimes = this.#route.times;
     this.#isResumed = attempt.owner.policy.isResumed && this.#route.method.kind !== 'unary';
     this.#route.stats.begin(this.#nodeId, attempt.startedAt);
-    this.#scheduleDeadline(attempt.startedAt);
+    this.#scheduleNextCheck(attempt.startedAt);
   }
 
   /** Records that the response, or the first item of a stream, has arrived. */
@@ -237,7 +237,7 @@ export class AttemptMonitor implements DeadlineEntry {
     const { retries, hedges } = this.#route.budgets;
     // A worker that has left gracefully still finishes its calls, so no second attempt is needed.
     // If the worker dies first, the broken connection fails the attempt.
-    if (registry.hasDeparted(attempt.worker)) return this.#scheduleDeadline(now);
+    if (registry.hasDeparted(attempt.worker)) return this.#scheduleNextCheck(now);
     const isWorkerGone = !registry.isCurrent(attempt.worker);
     const ageMs = now - attempt.startedAt;
     // A worker that lacked the method would have refused the call by now, so this worker has it.
@@ -251,7 +251,7 @@ export class AttemptMonitor implements DeadlineEntry {
     if (isWorkerGone) attempt.replace();
     else if (!this.#mayBeQuiet && (isStuck || stats.isEjected(this.#nodeId, now))) attempt.hedge(retries);
     else if (hedges !== undefined && ageMs >= this.#callTimes.lateMs) attempt.hedge(hedges);
-    this.#scheduleDeadline(now);
+    this.#scheduleNextCheck(now);
   }
 
   get #isRelayed(): boolean {
@@ -290,7 +290,7 @@ export class AttemptMonitor implements DeadlineEntry {
    * Schedules the next check: when the call becomes late, then when it becomes overdue, and after
    * that at growing intervals of up to {@link MAX_CHECK_INTERVAL_MS}.
    */
-  #scheduleDeadline(now: number): void {
+  #scheduleNextCheck(now: number): void {
     const { context, stats } = this.#route;
     const { overdueMs } = this.#callTimes;
     const elapsedMs = now - this.#attempt.startedAt;

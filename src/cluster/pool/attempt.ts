@@ -114,7 +114,7 @@ export class Attempt implements CallHandle {
   succeed(now: number = this.#now()): void {
     this.#isEnded = true;
     this.monitor.succeeded(now);
-    this.#releaseWorker(undefined, now);
+    this.#releaseSlot(undefined, now);
   }
 
   /**
@@ -142,7 +142,7 @@ export class Attempt implements CallHandle {
     // Update the worker's health before freeing the slot. Freeing it may start a waiting call
     // immediately, and that call must see the update.
     this.monitor.failed(failure, now);
-    this.#releaseWorker(error, now, failureKind === 'full');
+    this.#releaseSlot(error, now, failureKind === 'full');
     return failure;
   }
 
@@ -154,7 +154,7 @@ export class Attempt implements CallHandle {
     const now = this.#now();
     this.#isEnded = true;
     this.monitor.abandoned(now);
-    this.#releaseWorker(undefined, now);
+    this.#releaseSlot(undefined, now);
     return true;
   }
 
@@ -189,10 +189,10 @@ export class Attempt implements CallHandle {
    * Idempotent.
    */
   release(error: RpcError | undefined): void {
-    this.#releaseWorker(error, this.#now());
+    this.#releaseSlot(error, this.#now());
   }
 
-  #releaseWorker(error: RpcError | undefined, now: number, isFull = false): void {
+  #releaseSlot(error: RpcError | undefined, now: number, isFull = false): void {
     if (this.#isReleased) return;
     this.#isReleased = true;
     const { route, options } = this.owner;

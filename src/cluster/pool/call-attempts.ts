@@ -117,9 +117,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
 
   /**
    * Sends the call to one worker after another until one responds, and waits whenever no worker is
-   * available. Passes the success or the final error to `ending`. The error is that of the last
-   * attempt, `UNAVAILABLE` if no worker became available in time, or `CANCELLED` if the caller gave
-   * up.
+   * available. Passes the success or the final error to `outcomeHandler`. The error is that of the
+   * last attempt, `UNAVAILABLE` if no worker became available in time, or `CANCELLED` if the caller
+   * gave up.
    */
   async run<TResult>(outcomeHandler: OutcomeHandler<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;

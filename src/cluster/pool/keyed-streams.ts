@@ -116,10 +116,10 @@ export class KeyedStreams {
   #scheduleCheck(): void {
     if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphanedAttempts.size > 0)) return;
     this.#isCheckScheduled = true;
-    this.#clock.afterInput(() => this.#checkForFailures());
+    this.#clock.afterInput(() => this.#updateOrphans());
   }
 
-  #checkForFailures(): void {
+  #updateOrphans(): void {
     const { source } = this.#registry;
     const nodes = source.nodes();
     const hasNewFailure = this.#hasNewFailure;

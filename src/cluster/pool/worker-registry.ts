@@ -554,7 +554,7 @@ export class WorkerRegistry {
     const worker = isChanged
       ? adapt(
           'worker',
-          createWorker(node, (error) => this.#reportFilterFailure(node.nodeId, error)),
+          createWorker(node, (error) => this.#recordReportedOutcome(node.nodeId, error)),
         )
       : previousWorker;
     if (isChanged) this.#workers.put(worker);
@@ -571,12 +571,12 @@ export class WorkerRegistry {
   #removeWorker(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
     const { nodeId } = worker;
     if (state === 'failed' && this.#loads.hasOwnCalls(nodeId))
-      keepRecent(this.#failedWithCalls, { key: nodeId, value: worker, limit: MAX_DEPARTED_WORKERS });
+      keepRecent(this.#failedWithCalls, { key: nodeId, value: worker, limit: MAX_FORMER_WORKERS });
     if (state !== 'failed' && epoch === worker.epoch)
       keepRecent(this.#departedWorkers, {
         key: nodeId,
         value: { epoch, hasLeft: state === 'left' },
-        limit: MAX_DEPARTED_WORKERS,
+        limit: MAX_FORMER_WORKERS,
       });
     this.#workers.delete(worker.nodeId);
     this.#loads.detach(worker.nodeId);
@@ -585,7 +585,8 @@ export class WorkerRegistry {
     return { kind: 'workerLeft', worker, reason: state === 'left' || state === 'forgotten' ? state : 'retagged' };
   }
 
-  #reportFilterFailure(nodeId: string, error: unknown): void {
+  /** Implements `worker.report()`: records the outcome of a call in the circuit breaker. */
+  #recordReportedOutcome(nodeId: string, error: unknown): void {
     const now = this.#clock.now();
     // Ignore reports while the worker is ejected. They come from calls that began before the
     // ejection, and say nothing new.
@@ -646,7 +647,7 @@ function chooseZone(
   return 2 * lowestCostOf(workersOutsideZone) + 1 <= lowestCostOf(workersInZone) ? candidates : workersInZone;
 }
 
-const MAX_DEPARTED_WORKERS = 1_000;
+const MAX_FORMER_WORKERS = 1_000;
 const WARNING_INTERVAL_MS = 60_000;
 const ANY_TAGS: Tags = {};
 /** The names of all options of a {@link WorkerRegistry}, used to reject unknown options. */

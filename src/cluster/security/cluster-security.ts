@@ -294,7 +294,7 @@ export class ClusterSecurity {
     const isRotationStuck = trust.unsettledMs > ROTATION_STUCK_MS * delayFactor;
     // Back off after each rotation that did not help. While nodes disagree on who is expelled, no
     // key satisfies all of them, and they would keep replacing each other's keys forever.
-    const isKeyExposed = trust.exposedMs > MAX_KEY_EXPOSURE_MS * delayFactor * 2 ** trust.unsuccessfulRotations;
+    const isKeyExposed = trust.exposedMs > EXPOSED_KEY_WAIT_MS * delayFactor * 2 ** trust.unsuccessfulRotations;
     const isKeyOld =
       keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (delayFactor - 1) / 10);
     const change = isRotationStuck
@@ -495,4 +495,4 @@ const ROTATION_STUCK_MS = 45_000;
  * How long other nodes wait after an expulsion before they rotate the key themselves. This gives
  * the expelling node time to begin the rotation.
  */
-const MAX_KEY_EXPOSURE_MS = 10_000;
+const EXPOSED_KEY_WAIT_MS = 10_000;

@@ -55,8 +55,8 @@ export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
   const [winner, loser] = compareAtOneVersion(a, b) >= 0 ? [a, b] : [b, a];
   return {
     ...winner,
-    fingerprints: unionOfStrings(a.fingerprints, b.fingerprints),
-    shared: unionOfStrings(a.shared, b.shared),
+    fingerprints: mergeFingerprints(a.fingerprints, b.fingerprints),
+    shared: mergeFingerprints(a.shared, b.shared),
     isConfirmed: winner.isConfirmed || (loser.isConfirmed && loser.isExpelled === winner.isExpelled),
   };
 }
@@ -122,7 +122,7 @@ function compareText(a: string, b: string): number {
   return a === b ? 0 : a < b ? -1 : 1;
 }
 
-function unionOfStrings(a: readonly string[], b: readonly string[]): readonly string[] {
+function mergeFingerprints(a: readonly string[], b: readonly string[]): readonly string[] {
   return [...new Set([...a, ...b])].sort().slice(0, MAX_FINGERPRINTS);
 }
 

@@ -96,9 +96,9 @@ export class GossipCipher {
    */
   sealNotice(packet: Uint8Array): Buffer | undefined {
     const noticeBody = Buffer.from(packet.subarray(2, HEADER_BYTES));
-    const name = noticeBody.toString('latin1', 0, SESSION_ID_BYTES);
+    const sessionName = noticeBody.toString('latin1', 0, SESSION_ID_BYTES);
     const highestCounter = Math.max(
-      ...this.#activeKeys.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1),
+      ...this.#activeKeys.map(({ sessions }) => sessions.get(sessionName)?.window.highest ?? -1),
     );
     if (highestCounter - Number(noticeBody.readBigUInt64LE(SESSION_ID_BYTES)) < REPLAY_WINDOW_SIZE) return undefined;
     noticeBody.writeBigUInt64LE(BigInt(Math.min(highestCounter, Number.MAX_SAFE_INTEGER)), SESSION_ID_BYTES);
@@ -151,19 +151,19 @@ export class GossipCipher {
   }
 
   #openWithKey(installed: InstalledKey, bytes: Buffer, now: number): Buffer | CipherRefusal {
-    const name = bytes.toString('latin1', 2, 2 + SESSION_ID_BYTES);
+    const sessionName = bytes.toString('latin1', 2, 2 + SESSION_ID_BYTES);
     const packetCounter = Number(bytes.readBigUInt64LE(10));
-    let session = installed.sessions.get(name);
+    let session = installed.sessions.get(sessionName);
     if (!session) {
       // After a key rotation, every session is unknown to the new key. Sessions that are known from
       // an earlier key bypass the rate limit, so that a flood of garbage cannot lock them out.
-      const isKnownSession = this.#installedKeys.some(({ sessions }) => sessions.has(name));
+      const isKnownSession = this.#installedKeys.some(({ sessions }) => sessions.has(sessionName));
       if (!isKnownSession && !this.#mayTryUnknown(now)) return 'tooManyUnknown';
       const key = deriveSessionKey(installed.key, this.#clusterName, bytes.subarray(2, 2 + SESSION_ID_BYTES));
       session = { key, window: new ReplayWindow() };
       // Store the session before authenticating, so that forged datagrams of a known session cost
       // only one key derivation.
-      if (isKnownSession) rememberSession(installed.sessions, name, session);
+      if (isKnownSession) rememberSession(installed.sessions, sessionName, session);
     }
     // A notice tells this node that an attacker may have forged its counter. Skip the replay check
     // for notices: the attacker may have forged the sender's counter too, and the notice would then
@@ -174,7 +174,7 @@ export class GossipCipher {
     if (!plaintext) return 'notAuthentic';
     if (isReplayNotice) return this.#handleNotice(plaintext);
     session.window.accept(packetCounter);
-    rememberSession(installed.sessions, name, session);
+    rememberSession(installed.sessions, sessionName, session);
     return plaintext;
   }
 
@@ -224,9 +224,9 @@ interface CipherSession {
   readonly window: ReplayWindow;
 }
 
-function rememberSession(sessions: Map<string, CipherSession>, name: string, session: CipherSession): void {
-  sessions.delete(name);
-  sessions.set(name, session);
+function rememberSession(sessions: Map<string, CipherSession>, sessionName: string, session: CipherSession): void {
+  sessions.delete(sessionName);
+  sessions.set(sessionName, session);
   if (sessions.size <= MAX_SESSIONS) return;
   const oldestSession = sessions.keys().next();
   if (!oldestSession.done) sessions.delete(oldestSession.value);

@@ -12,14 +12,14 @@ import { type Metadata, metadataText } from '../../rpc/wire/metadata.ts';
 /** Verifies that callers have a join token. */
 export class JoinTokens {
   readonly #tokens: readonly string[];
-  readonly #fingerprintsOf: (peer: Peer) => readonly string[];
+  readonly #fingerprintsSeenBy: (peer: Peer) => readonly string[];
 
   /**
    * `fingerprints` returns the fingerprints of the server certificates that a caller may have seen.
    */
   constructor(tokens: readonly string[], fingerprints: (peer: Peer) => readonly string[]) {
     this.#tokens = tokens;
-    this.#fingerprintsOf = fingerprints;
+    this.#fingerprintsSeenBy = fingerprints;
   }
 
   /**
@@ -29,7 +29,7 @@ export class JoinTokens {
   respond({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
     if (proof === undefined || this.#tokens.length === 0) return undefined;
-    const fingerprints = this.#fingerprintsOf(peer);
+    const fingerprints = this.#fingerprintsSeenBy(peer);
     for (const token of this.#tokens) {
       const fingerprint = fingerprints.find((one) => isSameProof(proof, proofOf(token, 'caller', one)));
       if (fingerprint !== undefined) return proofOf(token, 'server', fingerprint);

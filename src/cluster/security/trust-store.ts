@@ -217,8 +217,8 @@ export class TrustStore {
     const formerKey = this.#keyring?.key;
     if (theirs.keys) this.expectAgreement(theirs.keys);
     const reportedExpulsions = this.#plausibleDecisions(theirs, from);
-    const revokedExpulsions = this.#expulsionLimit.revokeFromExpelledPeer(reportedExpulsions, from);
-    if (revokedExpulsions.length > 0) this.#setExpulsions(this.#expulsionsWithout(revokedExpulsions));
+    const revokedNodeIds = this.#expulsionLimit.revokeFromExpelledPeer(reportedExpulsions, from);
+    if (revokedNodeIds.length > 0) this.#setExpulsions(this.#expulsionsWithout(revokedNodeIds));
     const { accepted, rejected } = this.#expulsionLimit.filter(reportedExpulsions, {
       from,
       known: this.#expulsions,
@@ -286,8 +286,9 @@ export class TrustStore {
    * node knows a decision about itself that is at least as new, such as its readmission.
    */
   recordRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
-    const ownExpulsion = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
-    if (!ownExpulsion || ownExpulsion.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });
+    const decisionAboutSelf = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
+    if (!decisionAboutSelf || decisionAboutSelf.version < expulsion.version)
+      this.#notify({ kind: 'refused', expulsion, by });
   }
 
   isExpelled(nodeId: string): boolean {

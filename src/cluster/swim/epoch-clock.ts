@@ -80,8 +80,8 @@ export class EpochClock {
   isPossible(epoch: number, knownEpoch = 0): boolean {
     // This case covers nearly every datagram, so it is handled without reading the clock.
     if (epoch <= knownEpoch) return true;
-    const maxPossibleEpoch = this.present + MAX_AHEAD_MS;
-    return epoch <= Math.max(maxPossibleEpoch, Math.min(knownEpoch, maxPossibleEpoch) + MAX_STEP_MS);
+    const limitFromClock = this.present + MAX_AHEAD_MS;
+    return epoch <= Math.max(limitFromClock, Math.min(knownEpoch, limitFromClock) + MAX_STEP_MS);
   }
 }
 

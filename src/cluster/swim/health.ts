@@ -15,12 +15,12 @@ import type { SwimContext } from './context.ts';
  * | the event loop was blocked for more than half a probe timeout | +1 |
  */
 export class HealthScore {
-  readonly #maxScore: number;
+  readonly #exclusiveScoreLimit: number;
   #healthScore = 0;
 
   /** @param limit the exclusive upper bound of the score */
   constructor(limit: number) {
-    this.#maxScore = limit;
+    this.#exclusiveScoreLimit = limit;
   }
 
   get score(): number {
@@ -29,7 +29,7 @@ export class HealthScore {
 
   /** The worst possible score. */
   get max(): number {
-    return this.#maxScore - 1;
+    return this.#exclusiveScoreLimit - 1;
   }
 
   add(change: number): void {

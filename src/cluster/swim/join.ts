@@ -151,14 +151,14 @@ export class Join {
       member.nodeId === nodeId ? member.state !== 'alive' : isWorthSending(member, now),
     );
     const { records, hasMore } = fitRecords(this.#selectMembers(candidates, nodeId));
-    const memberPage = { members: records, hasMore: hasMore || candidates.length > MAX_REPLY_MEMBERS };
+    const memberFields = { members: records, hasMore: hasMore || candidates.length > MAX_REPLY_MEMBERS };
     this.#sendReply(token, {
       kind: 'accepted',
       version: GOSSIP_VERSION,
       sender: toRecord(self),
       epochFloor,
       presentEpoch: epochs.own,
-      ...memberPage,
+      ...memberFields,
     });
   }
 
@@ -247,7 +247,7 @@ export class Greeter {
   readonly #gossip: Gossip;
   #greetedCount = 0;
   /** The number of active members when the growth of the view was last checked. */
-  #knownMemberCount = 0;
+  #activeCountAtLastCheck = 0;
   #growthCheckAtMs = 0;
   #growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
 
@@ -263,7 +263,7 @@ export class Greeter {
   begin(now: number, hasMore: boolean): void {
     const { table } = this.#context;
     this.#greetedCount = 0;
-    this.#knownMemberCount = hasMore ? 0 : table.active.length;
+    this.#activeCountAtLastCheck = hasMore ? 0 : table.active.length;
     this.#growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
     this.#growthCheckAtMs = now + this.#growthCheckDelayMs;
     this.#context.toGreet = table.active.map((member) => member.nodeId);
@@ -298,8 +298,8 @@ export class Greeter {
    */
   #syncIfGrown(now: number): boolean {
     const { table, random } = this.#context;
-    const hasGrown = table.active.length > this.#knownMemberCount;
-    this.#knownMemberCount = table.active.length;
+    const hasGrown = table.active.length > this.#activeCountAtLastCheck;
+    this.#activeCountAtLastCheck = table.active.length;
     this.#growthCheckDelayMs = Math.min(2 * this.#growthCheckDelayMs, MAX_GROWTH_CHECK_MS);
     this.#growthCheckAtMs = now + this.#growthCheckDelayMs * (0.75 + random.next() / 2);
     const [syncPartner] = hasGrown ? table.sampleActive(1, random) : [];

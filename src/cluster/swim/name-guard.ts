@@ -15,7 +15,7 @@ import type { ReliablePingResult } from './prober.ts';
 export class NameGuard {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  readonly #pendingChecks = new Map<number, Question>();
+  readonly #pendingChecks = new Map<number, OwnerCheck>();
   #duplicateReportedAtMs = Number.NEGATIVE_INFINITY;
   #reportedOwnerAddress: string | undefined;
 
@@ -47,7 +47,7 @@ export class NameGuard {
    * Only a few claims are checked at a time, because claims can be forged and each check costs the
    * local node a datagram and a connection. If a true claim is dropped, it will arrive again.
    */
-  checkDuplicate(claim: Pick<Question, 'epoch' | 'address' | 'gossipAddress'>, onDuplicateGone: () => void): void {
+  checkDuplicate(claim: Pick<OwnerCheck, 'epoch' | 'address' | 'gossipAddress'>, onDuplicateGone: () => void): void {
     const { self } = this.#context;
     const { epoch, address, gossipAddress } = claim;
     const duplicateChecks = [...this.#pendingChecks.values()].filter(({ nodeId }) => nodeId === self.nodeId);
@@ -153,7 +153,7 @@ export class NameGuard {
     this.#context.push({ kind: 'nameConflict', nodeId, address, otherAddress, isLocal: hasStopped });
   }
 
-  #startCheck(pendingCheck: Question): void {
+  #startCheck(pendingCheck: OwnerCheck): void {
     const { settings, timers } = this.#context;
     const sequence = this.#context.nextSequence();
     const timeoutMs = Math.max(settings.probeTimeoutMs, HANDSHAKE_TIMEOUT_MS);
@@ -180,7 +180,7 @@ export class NameGuard {
 }
 
 /** A pending check of whether a node instance is still running at an address. */
-interface Question extends NodeInstance {
+interface OwnerCheck extends NodeInstance {
   readonly address: string;
   readonly gossipAddress: string;
   /** The callbacks that are waiting for the result of the check. */

@@ -130,10 +130,11 @@ export class InvariantChecker {
   }
 
   #checkEpochChange(change: ObservedChange, instance: TrackedInstance): void {
-    let previousEpoch = Number.NEGATIVE_INFINITY;
+    let highestLowerEpoch = Number.NEGATIVE_INFINITY;
     const epochs = this.#announcedByNode.get(change.nodeId)?.epochs;
-    for (const epoch of epochs?.keys() ?? []) if (epoch < change.epoch && epoch > previousEpoch) previousEpoch = epoch;
-    if (epochs?.get(previousEpoch) === instance.id)
+    for (const epoch of epochs?.keys() ?? [])
+      if (epoch < change.epoch && epoch > highestLowerEpoch) highestLowerEpoch = epoch;
+    if (epochs?.get(highestLowerEpoch) === instance.id)
       throw new InvariantError(
         'oneLife',
         `${change.nodeId} runs and went above its own epoch, to ${describeChange(change)}`,

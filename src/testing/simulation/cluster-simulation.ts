@@ -342,9 +342,9 @@ export class ClusterSimulation {
   }
 
   #runTo(endMs: number): void {
-    const runningNodes = (): readonly SimulatedNode[] => this.running();
+    const listRunningNodes = (): readonly SimulatedNode[] => this.running();
     try {
-      while (this.#eventQueue.step(endMs)) this.#watch.inspectPeriodically(this.#eventQueue.nowMs, runningNodes);
+      while (this.#eventQueue.step(endMs)) this.#watch.inspectPeriodically(this.#eventQueue.nowMs, listRunningNodes);
     } catch (error) {
       throw new Error(`Seed ${this.seed}, at ${this.#eventQueue.nowMs.toFixed(3)} ms: ${String(error)}`, {
         cause: error,

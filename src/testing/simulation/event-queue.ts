@@ -5,7 +5,7 @@
  */
 export class EventQueue {
   readonly #heap: ScheduledAction[] = [];
-  #nextSequence = 0;
+  #lastSequence = 0;
   #nowMs = 0;
 
   get nowMs(): number {
@@ -19,8 +19,8 @@ export class EventQueue {
 
   /** Schedules `action` to run after `delayMs` milliseconds of virtual time. */
   after(delayMs: number, action: () => void): ScheduledAction {
-    this.#nextSequence += 1;
-    const entry = new ScheduledAction(this.#nowMs + Math.max(0, delayMs), this.#nextSequence, action);
+    this.#lastSequence += 1;
+    const entry = new ScheduledAction(this.#nowMs + Math.max(0, delayMs), this.#lastSequence, action);
     this.#heap.push(entry);
     this.#siftUp(this.#heap.length - 1);
     return entry;

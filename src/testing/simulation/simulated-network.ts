@@ -199,10 +199,10 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Returns true with the probability `share`. No random number is consumed if the probability is 0.
+   * Returns true with the given probability. No random number is consumed if the probability is 0.
    */
-  #happensByChance(share: number): boolean {
-    return share > 0 && this.#random.next() < share;
+  #happensByChance(probability: number): boolean {
+    return probability > 0 && this.#random.next() < probability;
   }
 }
 

@@ -274,7 +274,7 @@ export function hashTags(encoded: Uint8Array): string {
  */
 class InputGate {
   #stalledSinceMs: number | undefined;
-  #isInputBlocked = false;
+  #isHoldingMessages = false;
   #waitingInputs: WaitingInput[] = [];
   #waitingDatagrams = 0;
 
@@ -287,7 +287,7 @@ class InputGate {
    * a datagram that is dropped because the socket's buffer is full.
    */
   pass(kind: WaitingInput['kind'], action: () => void): boolean {
-    const mustWait = this.#stalledSinceMs !== undefined || (this.#isInputBlocked && kind !== 'timer');
+    const mustWait = this.#stalledSinceMs !== undefined || (this.#isHoldingMessages && kind !== 'timer');
     if (!mustWait) action();
     else if (kind === 'datagram' && this.#waitingDatagrams >= SOCKET_BUFFER_DATAGRAMS) return false;
     else {
@@ -312,7 +312,7 @@ class InputGate {
   }
 
   setDeaf(isDeaf: boolean): void {
-    this.#isInputBlocked = isDeaf;
+    this.#isHoldingMessages = isDeaf;
   }
 
   /**

@@ -71,28 +71,28 @@ export const EMPTY_FILTER_DESCRIPTION = 'any tags';
 /** Creates the error for an invalid filter string from the reason why it is invalid. */
 type FilterErrorFactory = (reason: string) => RpcError;
 
-function parsePairs(text: string, wrongFilter: FilterErrorFactory): TagPair[] {
-  if (text.trim() === '') throw wrongFilter('it is empty; omit the filter, or pass {}, to match any tags');
+function parsePairs(text: string, filterError: FilterErrorFactory): TagPair[] {
+  if (text.trim() === '') throw filterError('it is empty; omit the filter, or pass {}, to match any tags');
   const tagValues = new Map<string, string>();
   for (const pairText of text.split(',')) {
-    const [key, value] = parsePair(pairText, wrongFilter);
+    const [key, value] = parsePair(pairText, filterError);
     const earlierValue = tagValues.get(key);
     if (earlierValue !== undefined && earlierValue !== value)
-      throw wrongFilter(`no node can have both ${key}=${earlierValue} and ${key}=${value}`);
+      throw filterError(`no node can have both ${key}=${earlierValue} and ${key}=${value}`);
     tagValues.set(key, value);
   }
   return [...tagValues];
 }
 
-function parsePair(part: string, wrongFilter: FilterErrorFactory): TagPair {
-  if (part.trim() === '') throw wrongFilter('there is an extra comma');
+function parsePair(part: string, filterError: FilterErrorFactory): TagPair {
+  if (part.trim() === '') throw filterError('there is an extra comma');
   const [key = '', value, ...rest] = part.split('=').map((side) => side.trim());
-  if (value === undefined) throw wrongFilter(`"${part.trim()}" has no "="; write ${part.trim()}=value`);
-  if (key === '') throw wrongFilter(`"${part.trim()}" has no key before "="`);
+  if (value === undefined) throw filterError(`"${part.trim()}" has no "="; write ${part.trim()}=value`);
+  if (key === '') throw filterError(`"${part.trim()}" has no key before "="`);
   if (rest.length > 0)
-    throw wrongFilter(`"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
+    throw filterError(`"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
   if (value === '')
-    throw wrongFilter(
+    throw filterError(
       `"${part.trim()}" has no value after "="; pass { ${JSON.stringify(key)}: "" } to match an empty one`,
     );
   return [key, value];

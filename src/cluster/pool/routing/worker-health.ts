@@ -239,13 +239,13 @@ export class WorkerHealth {
    */
   #arePeersFailing(peers: NodeIds, now: number): boolean {
     let failureShareSum = 0;
-    let activePeerCount = peers.size;
+    let trustedPeerCount = peers.size;
     for (const [nodeId, record] of this.#healthRecords) {
       if (!peers.has(nodeId)) continue;
-      if (record.ejectionMs > 0) activePeerCount--;
+      if (record.ejectionMs > 0) trustedPeerCount--;
       else failureShareSum += record.failureShareAt(now);
     }
-    return failureShareSum > activePeerCount * POOL_FAILURE_THRESHOLD;
+    return failureShareSum > trustedPeerCount * POOL_FAILURE_THRESHOLD;
   }
 
   /**
