@@ -61,8 +61,15 @@ async function measure(): Promise<SlowReaderResult> {
   const before = await memoryInUse();
   const run = scenarios[input.scenario](client);
   await new Promise((resolve) => setTimeout(resolve, input.pauseMs));
+  // On a slow machine, items are still arriving after the pause, and the garbage that they cause
+  // would count as memory in use. So wait until flow control has stopped the server. The rounds are
+  // limited, so that a server which never stops shows in the result.
+  let server = await state();
+  for (let round = 0, previousBytes = -1; round < 10 && server.sentBytes !== previousBytes; round++) {
+    previousBytes = server.sentBytes;
+    server = await state();
+  }
   const during = await memoryInUse();
-  const server = await state();
   const sentBytes = run.sentBytes() || server.sentBytes - serverBefore.sentBytes;
   const readAfterwards = await run.read();
   return {
