@@ -64,6 +64,14 @@ const scenarios = {
     await checkCalls(echo.client(workers.channel()));
   },
 
+  async nodes() {
+    // The copy that was loaded first handles the process's signals for the nodes of both copies.
+    const { caller } = await startCluster();
+    const node = await dependency.joinCluster({ identity, listen: '127.0.0.1:0', seeds: [caller.server.address] });
+    resources.push(node);
+    await checkCalls(echo.client(node.workers.channel()));
+  },
+
   async telemetry() {
     dependency.traceRpcNet();
     const producer = dependency.rpcNetMetrics();
