@@ -29,6 +29,8 @@ export async function* generateTokens(
     for (let sequence = firstSequence; sequence < firstSequence + tokenCount; sequence++) {
       await sleep(tokenIntervalMs, undefined, { signal });
       if (state.isFailed) throw new RpcError('UNAVAILABLE', `${label} simulates a failure`);
+      // Returning is safe only because the client counts its tokens and asks for the rest. Other
+      // handlers should call `closing.throwIfAborted()`, or their stream would look complete.
       if (closing.aborted) return;
       yield { kind: 'token', text: `token-${sequence}`, sequence };
     }

@@ -4,8 +4,10 @@ import type { Swim } from '../swim/swim.ts';
 
 /**
  * Detects that other nodes may be about to declare the local node failed, or may have done so
- * already: the process was paused, the node was suspected, or it no longer reaches a majority. The
- * time limits here are shorter than any SWIM suspicion, so the node notices first.
+ * already: the process was paused, the node was suspected, or it no longer reaches a majority. With
+ * the default settings, the time limits here are shorter than any SWIM suspicion, so the node
+ * notices first. The limit for silence is at least 2.5 heartbeat intervals, so it can outlast a
+ * suspicion if heartbeats are tuned to be slow.
  */
 export class ConnectivityMonitor {
   /** How often {@link update} must be called. */

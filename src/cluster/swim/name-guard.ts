@@ -54,9 +54,9 @@ export class NameGuard {
     if (duplicateChecks.some((check) => check.epoch === epoch)) return;
     if (duplicateChecks.length >= MAX_DUPLICATE_CHECKS) return this.#context.drop('overloaded', gossipAddress);
     const decide = (hasResponded: boolean): void => {
-      // Keep running if the duplicate did not respond, or if its epoch is no longer higher than the
-      // local one. Other false claims can raise the local epoch during the check. If the claimed
-      // address leads to the local node, the response may then be the local node's own.
+      // Stop only if the duplicate responded and its epoch is still higher than the local one.
+      // Forged claims can raise the local epoch during the check. If the claimed address leads back
+      // to this node, the node could then mistake its own response for that of a duplicate.
       if (!hasResponded || self.epoch >= epoch) return onDuplicateGone();
       this.#reportConflict({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();

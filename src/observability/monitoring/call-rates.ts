@@ -1,6 +1,6 @@
 import {
   type CallReport,
-  LAST_SHORT_BOUND_MS,
+  DURATION_CAP_MS,
   type MadeCalls,
   type MethodReport,
 } from '../../cluster/admin/admin-protocol.ts';
@@ -183,7 +183,7 @@ function allBuckets({ durations, longDurations = [] }: MethodReport): readonly D
   return [
     ...durations,
     ...longDurations,
-    { upToMs: LAST_SHORT_BOUND_MS, count: -sumOf(longDurations, ({ count }) => count) },
+    { upToMs: DURATION_CAP_MS, count: -sumOf(longDurations, ({ count }) => count) },
   ];
 }
 

@@ -21,9 +21,9 @@ export interface CallSettings {
   /** Whether the program has set `callCreditBytes`, so that windows must not grow. @internal */
   readonly isCallCreditFixed?: boolean;
   /**
-   * The flow-control window for all streams of a connection together. Default 4 MiB. The windows of
-   * the individual streams can grow by the same amount in total, so slow readers can cost twice
-   * this much memory.
+   * The flow-control window for all streams of a connection together. Default 4 MiB. Streams can
+   * together borrow this many bytes again to enlarge their own windows. Borrowed bytes do not count
+   * against the connection's window, so slow readers can cost about twice this much memory.
    */
   readonly connectionCreditBytes: number;
   /** How many lanes (QUIC streams that carry calls) a connection may open. Default 8. */

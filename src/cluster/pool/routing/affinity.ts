@@ -222,8 +222,9 @@ function promptKeyHash({ key, prefixes, whole }: Prompt, commonLength: number): 
  * to the worker that its key selects.
  *
  * A client that drops its oldest messages shows the same sign. But its key changes with every turn,
- * so it would move every time and lose the cache of its system prompt. The result is therefore true
- * only if the message behind the key was sent before, or if the move loses few cached bytes.
+ * so it would move every time and lose the cache of its system prompt. So one of two conditions
+ * must also hold: this caller has already sent the prompt up to `keyEnd`, or the move loses fewer
+ * cached bytes than `ACCEPTABLE_LOSS_BYTES` or than the unsent part of the earlier turns.
  */
 function hasMissedPreviousTurn(
   { earlierLength, keyEnd = 0 }: Prompt,

@@ -85,13 +85,16 @@ export class WorkerLoad {
     return serviceShare;
   }
 
-  /** Returns the part of the worker's `callsInFlight` that may belong to a service. */
+  /**
+   * Estimates the worker's calls in flight for the service with this name hash. Calls whose service
+   * is unknown count towards every service.
+   */
   callsOf(service: number): number {
     const serviceShare = this.shareOf(service);
     return serviceShare.own + this.#unknownServiceShare.own + this.#otherClientsCallsOf(serviceShare);
   }
 
-  /** Returns the part of the worker's `cost` that may belong to a service, as a number of calls. */
+  /** Like {@link callsOf}, but estimates the service's part of the worker's `cost`, in calls. */
   costOf(service: number): number {
     const serviceShare = this.shareOf(service);
     const serviceFraction =

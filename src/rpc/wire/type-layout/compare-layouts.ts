@@ -143,7 +143,8 @@ class Comparison {
       return this.#compareStructs(firstResolved.fields, secondResolved.fields, place);
     if (firstResolved?.kind === 'union' && secondResolved?.kind === 'union')
       return this.#compareUnions(firstResolved, secondResolved, place);
-    if (isDescribed(firstResolved) && isDescribed(secondResolved)) return this.#compareDescribed(first, second, place);
+    if (isDescribed(firstResolved) && isDescribed(secondResolved))
+      return this.#compareSelfDescribing(first, second, place);
     if (
       firstResolved?.kind === 'composite' &&
       secondResolved?.kind === 'composite' &&
@@ -171,7 +172,7 @@ class Comparison {
    * Compares two self-describing types. Their values can be rejected but never misread, so the
    * comparison only asks whether each side accepts all values of the other.
    */
-  #compareDescribed(first: LayoutType, second: LayoutType, place: MessagePosition): void {
+  #compareSelfDescribing(first: LayoutType, second: LayoutType, place: MessagePosition): void {
     this.#stepCount += DESCRIBED_TYPE_STEPS;
     const [firstSide, secondSide] = [
       { type: first, types: this.#firstTypes },

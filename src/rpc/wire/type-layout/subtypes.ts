@@ -97,12 +97,12 @@ class SubtypeCheck {
       if (this.#stepCount > MAX_SUBTYPE_STEPS) return true;
       const acceptsFields = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
         this.accepts(member, { ...sent, fields }, depth);
-      const intendedMembers = members.filter(
+      const membersDeclaringField = members.filter(
         (member) => acceptsFields(member, requiredFields) && fieldsOf(member)?.has(field.name),
       );
       return (
-        intendedMembers.length > 0 &&
-        !intendedMembers.some((member) => acceptsFields(member, [...requiredFields, field]))
+        membersDeclaringField.length > 0 &&
+        !membersDeclaringField.some((member) => acceptsFields(member, [...requiredFields, field]))
       );
     });
   }

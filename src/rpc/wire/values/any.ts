@@ -444,9 +444,9 @@ const MAX_KEY_LISTS = 32;
  */
 const MAX_ORDINARY_FIELDS = 2_000;
 /**
- * How many key lists a message may add before its objects get a fresh constructor again. V8
- * remembers only a limited number of hidden-class transitions for each constructor, and this value
- * stays below that limit.
+ * The decoder replaces the constructor of a large message's objects after this many new key lists
+ * (object shapes). V8 remembers only a limited number of hidden-class transitions for each
+ * constructor, and this value stays below that limit.
  */
 const KEY_LISTS_PER_FACTORY = 1_000;
 

@@ -15,10 +15,9 @@ export type DeclaredDefaults = ReadonlyMap<string, DeclaredProperty>;
  */
 interface DeclaredProperty {
   /**
-   * Whether the property has a default. A default for the property's items counts too, for
-   * compatibility with clients of release 0.4.0. With a response, the server sends a list of the
-   * properties that have a default and can be deleted. Those clients expect the list to include
-   * such properties.
+   * Whether the property's schema may supply a value through a default, a fallback or a
+   * transformation. The schema of its items counts too, because clients of 0.4.0 expect properties
+   * with item defaults in the list of deletable defaults that follows a response.
    */
   readonly hasDefault: boolean;
   /**
