@@ -79,7 +79,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 
   releaseCredit(): void {
     this.#windowGrowth ??= new WindowGrowth(this.#credit);
-    this.#ungrantedBytes += this.#windowGrowth.grow(this.#ungrantedBytes);
+    this.#ungrantedBytes += this.#windowGrowth.resize(this.#ungrantedBytes);
     this.#windowBytes += this.#ungrantedBytes;
     this.lane.sendCredit(this.callId, this.#ungrantedBytes);
     this.#ungrantedBytes = 0;
