@@ -1,5 +1,6 @@
 // npm run bench -- links: how long a token waits beside large messages, on a lossy link and on a narrow one.
-// A second table has the rate of a stream on two long links, beside plain TCP.
+// A second table has the rate of a stream on two long links, beside plain TCP, and a third the
+// rate of a stream that starts beside another one.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -46,6 +47,7 @@ const LONG_LINKS: readonly Link[] = [40, 150].map((roundTripMs) => ({
 const DIRECTIONS = ['download', 'upload'] as const;
 const TRANSPORTS = ['tcp', 'quic', 'tls'] as const;
 const RATE_HEAD = ['round trip', 'transfer', 'TCP MB/s', 'QUIC MB/s', 'TLS MB/s', 'QUIC / TCP', 'TLS / TCP'];
+const SHARE_HEAD = ['round trip', 'transfer', 'QUIC MB/s', 'TLS MB/s', 'QUIC / link', 'TLS / link'];
 
 const { values } = parseArgs({
   options: {
@@ -55,7 +57,7 @@ const { values } = parseArgs({
     mb: { type: 'string', default: '50' },
   },
 });
-const parts = selectParts(['tokens', 'rate'], values.only);
+const parts = selectParts(['tokens', 'rate', 'share'], values.only);
 const [rounds, bytes] = [positive('rounds', values.rounds), positive('mb', values.mb) * 1e6];
 const ms = 1_000 * Number(values.seconds);
 if (!(ms > 0)) throw new Error(`Expected --seconds to be a positive number, got ${values.seconds}`);
@@ -85,6 +87,12 @@ if (parts.includes('rate')) {
   console.log(`\nA stream of ${values.mb} MB on a new connection: medians of ${rounds} rounds.\n`);
   console.log(formatTable(RATE_HEAD, rows));
 }
+if (parts.includes('share')) {
+  const rows: string[][] = [];
+  for (const link of LONG_LINKS) rows.push(...(await measureShares(link)));
+  console.log(`\nA stream of ${values.mb} MB that starts beside an endless one: medians of ${rounds} rounds.\n`);
+  console.log(formatTable(SHARE_HEAD, rows));
+}
 process.exit();
 
 async function measure(link: Link): Promise<string[][]> {
@@ -105,22 +113,12 @@ async function measure(link: Link): Promise<string[][]> {
 
 /** Returns a row for each direction. Ratios are taken within a round. */
 async function measureRates(link: Link): Promise<string[][]> {
-  const [serverSide, clientSide] = await connectNamespaces(link);
-  const round: Transfer[] = DIRECTIONS.flatMap((direction) =>
-    TRANSPORTS.map((transport) => ({ direction, transport })),
+  const ratesOf = await runTransfers(
+    link,
+    DIRECTIONS.flatMap((direction) => TRANSPORTS.map((transport) => ({ direction, transport }))),
   );
-  const transfers = Array.from({ length: rounds }, (_, index) =>
-    index % 2 === 0 ? round : [...round].reverse(),
-  ).flat();
-  await once(startEnd(serverSide, 'transfer', { identity, bytes }), 'data');
-  const output = await text(startEnd(clientSide, 'transfer', { identity, bytes, transfers }));
-  const rates = output.split('\n').filter(Boolean).map(Number);
-  if (rates.length !== transfers.length)
-    throw new Error(`Expected the rates of ${transfers.length} transfers, got ${rates.length}`);
   return DIRECTIONS.map((direction) => {
-    const [tcp, ...own] = TRANSPORTS.map((transport) =>
-      rates.filter((_, index) => transfers[index]?.direction === direction && transfers[index].transport === transport),
-    ) as [number[], ...number[][]];
+    const [tcp, ...own] = TRANSPORTS.map((transport) => ratesOf({ direction, transport })) as [number[], ...number[][]];
     const ratios = own.map((ownRates) => median(ownRates.map((rate, index) => rate / (tcp[index] as number))));
     return [
       `${2 * link.oneWayMs} ms`,
@@ -129,6 +127,40 @@ async function measureRates(link: Link): Promise<string[][]> {
       ...ratios.map(formatRatio),
     ];
   });
+}
+
+/** Returns a row for each direction, with the second stream's share of the link's bandwidth. */
+async function measureShares(link: Link): Promise<string[][]> {
+  const transports = ['quic', 'tls'] as const;
+  const ratesOf = await runTransfers(
+    { ...link, name: `shared${link.oneWayMs}` },
+    DIRECTIONS.flatMap((direction) => transports.map((transport) => ({ direction, transport, isSecond: true }))),
+  );
+  const linkRate = (link.bottleneck?.megabitsPerSecond ?? Number.NaN) / 8;
+  return DIRECTIONS.map((direction) => {
+    const rates = transports.map((transport) => median(ratesOf({ direction, transport })));
+    return [
+      `${2 * link.oneWayMs} ms`,
+      direction,
+      ...rates.map((rate) => rate.toFixed(1)),
+      ...rates.map((rate) => formatRatio(rate / linkRate)),
+    ];
+  });
+}
+
+/** Repeats a round of transfers. Returns a function that looks up a transfer's rate in each round. */
+async function runTransfers(link: Link, round: readonly Transfer[]): Promise<(transfer: Transfer) => number[]> {
+  const [serverSide, clientSide] = await connectNamespaces(link);
+  const transfers = Array.from({ length: rounds }, (_, index) =>
+    index % 2 === 0 ? round : [...round].reverse(),
+  ).flat();
+  await once(startEnd(serverSide, 'transfer', { identity, bytes }), 'data');
+  const output = await text(startEnd(clientSide, 'transfer', { identity, bytes, transfers }));
+  const rates = output.split('\n').filter(Boolean).map(Number);
+  if (rates.length !== transfers.length)
+    throw new Error(`Expected the rates of ${transfers.length} transfers, got ${rates.length}`);
+  return ({ direction, transport }) =>
+    rates.filter((_, index) => transfers[index]?.direction === direction && transfers[index].transport === transport);
 }
 
 /** Returns the namespaces of the server and of the client. */

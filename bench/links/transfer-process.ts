@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { Client, defineService, type Identity, Server, stream } from '../../src/index.ts';
 import { fileChunks, readChecked } from '../shared/checked-file.ts';
@@ -13,6 +14,8 @@ export interface Transfer {
   /** `tcp` is a plain socket, without RpcNet and without encryption. */
   readonly transport: 'tcp' | 'quic' | 'tls';
   readonly direction: 'download' | 'upload';
+  /** Whether an endless stream in the same direction is running on the connection. Not for `tcp`. */
+  readonly isSecond?: boolean;
 }
 
 export interface TransferSettings {
@@ -24,18 +27,21 @@ export interface TransferSettings {
 
 const HOST = '10.79.0.1';
 const PORTS = { rpc: 4000, download: 4001, upload: 4002 };
+/** How long the first stream runs alone, which lets its window grow to its full size. */
+const HEAD_START_MS = 3_000;
 
 const Chunks = stream(z.instanceof(Uint8Array));
 const files = defineService('Files', {
   ping: {},
   download: { output: Chunks },
   upload: { input: Chunks, output: z.number() },
+  downloadForever: { output: Chunks },
 });
 
 const { identity, bytes, transfers } = JSON.parse(process.env.SETTINGS ?? '') as TransferSettings;
 if (transfers === undefined) await serve();
-for (const { transport, direction } of transfers ?? [])
-  console.log(await (transport === 'tcp' ? measureTcp(direction) : measureRpc(transport, direction)));
+for (const { transport, ...transfer } of transfers ?? [])
+  console.log(await (transport === 'tcp' ? measureTcp(transfer.direction) : measureRpc(transport, transfer)));
 
 async function serve(): Promise<void> {
   const downloads = createServer({ noDelay: true }, (socket) =>
@@ -50,6 +56,7 @@ async function serve(): Promise<void> {
     ping: () => undefined,
     download: () => fileChunks(bytes),
     upload: (chunks) => readChecked(chunks),
+    downloadForever: () => fileChunks(Number.MAX_SAFE_INTEGER),
   });
   console.log(await new Server(identity).register(service).listen(`${HOST}:${PORTS.rpc}`));
 }
@@ -66,14 +73,28 @@ async function measureTcp(direction: Transfer['direction']): Promise<number> {
   });
 }
 
-async function measureRpc(transport: 'quic' | 'tls', direction: Transfer['direction']): Promise<number> {
+async function measureRpc(
+  transport: 'quic' | 'tls',
+  { direction, isSecond }: Omit<Transfer, 'transport'>,
+): Promise<number> {
   const connection = await Client.connect(`${HOST}:${PORTS.rpc}`, { ca: identity.ca, transport });
   const client = files.client(connection);
   // The first call completes the handshake, which the time of plain TCP does not include either.
   await client.ping();
+  const stop = new AbortController();
+  if (isSecond) {
+    const options = { signal: stop.signal, timeoutMs: 0 };
+    const first =
+      direction === 'upload'
+        ? client.upload(fileChunks(Number.MAX_SAFE_INTEGER), options)
+        : readChecked(client.downloadForever(options));
+    first.catch((error: unknown) => assert.ok(stop.signal.aborted, error as Error));
+    await sleep(HEAD_START_MS);
+  }
   const rate = await measureRate(() =>
     direction === 'upload' ? client.upload(fileChunks(bytes)) : readChecked(client.download()),
   );
+  stop.abort();
   await connection.close();
   return rate;
 }
