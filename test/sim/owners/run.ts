@@ -1,17 +1,18 @@
-// The promise of @ownerOf: npm run sim -- owners [--only planned|faults|scale] [--seeds n] [--first-seed n] [--trace]
+// The promise of @ownerOf: npm run sim -- owners [--only planned|faults|replaced|scale] [--seeds n] [--first-seed n] [--trace]
 import { integerOption, textOption } from '../arguments.ts';
 import { measureChanges } from './scale.ts';
-import { faults, planned } from './scenarios.ts';
+import { faults, planned, replacedWorker } from './scenarios.ts';
 
 const only = textOption('--only');
-if (![undefined, 'planned', 'faults', 'scale'].includes(only))
-  throw new Error(`Expected --only planned, faults or scale, got ${only}`);
+if (![undefined, 'planned', 'faults', 'replaced', 'scale'].includes(only))
+  throw new Error(`Expected --only planned, faults, replaced or scale, got ${only}`);
 const firstSeed = integerOption('--first-seed') ?? 1;
 const log = process.argv.includes('--trace') ? console.log : undefined;
 
 for (const [name, scenario, defaultSeeds] of [
   ['planned', planned, 1_000],
   ['faults', faults, 200],
+  ['replaced', replacedWorker, 50],
 ]) {
   if ((only ?? name) !== name) continue;
   const endSeed = firstSeed + (integerOption('--seeds') ?? defaultSeeds);
