@@ -3,7 +3,14 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/index.ts';
 import { failures, Mesh, serviceOf } from './mesh.ts';
 import { goodput, payBesideMail, SHAPES } from './scenarios.ts';
-import { batchAfterOutage, besideCancellations, burst, longJobs, nestedBatchAfterSlowPeriod } from './workloads.ts';
+import {
+  batchAfterOutage,
+  besideCancellations,
+  burst,
+  chatsWithStopButton,
+  longJobs,
+  nestedBatchAfterSlowPeriod,
+} from './workloads.ts';
 
 const [Pay, Mail] = ['Pay', 'Mail'].map((name) => serviceOf(name, { idempotent: true }));
 
@@ -85,6 +92,22 @@ for (const by of ['timeout', 'signal'])
   });
 
 describe('the limit that an overload has taught a queue', () => {
+  it('is not kept low by users who press stop early', async () => {
+    const share = await chatsWithStopButton({ stopped: 0.5 });
+    assert.ok(share <= 0.15, `${share}`);
+  });
+
+  for (const own of [{ priority: 1 }, { tenant: 'quick' }])
+    it(`does not harm calls with a short timeout that have their own ${Object.keys(own)}`, async () => {
+      const { mesh, pay } = await start();
+      const [, quick] = await mesh.offer(
+        90_000,
+        [4, () => pay.run(1_000, { timeoutMs: 30_000 })],
+        [0.3, () => pay.run(1_000, { timeoutMs: 5_000, ...own })],
+      );
+      assert.deepEqual([quick.length > 15, failures(quick)], [true, 0]);
+    });
+
   it('does not harm a healthy batch a minute later', async () => {
     const { mesh, pay } = await start();
     await mesh.offer(45_000, [2, () => pay.run(2_000, { timeoutMs: 3_000 })]);

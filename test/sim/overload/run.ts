@@ -70,6 +70,11 @@ const WORKLOADS = [
     'out of order',
     (options) => workloads.batchWithCancellations(options).then(percent),
   ],
+  ...[0.3, 0.5].map((stopped) => [
+    `40 loops, 5 s of 30 s, ${percent(stopped)} stopped`,
+    'others failed',
+    (options) => workloads.chatsWithStopButton({ ...options, stopped }).then(percent),
+  ]),
 ];
 const results = [];
 for (const [name, figure, play] of WORKLOADS)

@@ -108,6 +108,21 @@ export async function besideCancellations(options) {
   return { outOfOrder: outOfOrder(begun.filter((ms) => ms >= 400)), failed: failures(outcomes) };
 }
 
+/**
+ * 40 users share 8 slots for chats of 5 s, so in order of arrival every chat ends within its limit of
+ * 30 s. In a share `stopped` of the chats, the user presses stop at a random time within 25 s.
+ * Returns the share of the other chats that fail.
+ */
+export async function chatsWithStopButton({ stopped, ...options }) {
+  const { mesh, jobs, within } = await start({ ...options, slots: 4 });
+  const chat = async () => {
+    if (mesh.random.next() >= stopped) return jobs.run(5_000, within(30_000));
+    return jobs.run(5_000, within(25_000 * mesh.random.next(), 'signal')).catch(() => 'stopped');
+  };
+  const outcomes = endedWithin(await mesh.loops(40, 540_000, chat), 180_000, 540_000);
+  return failedShare(outcomes.filter(({ value }) => value !== 'stopped'));
+}
+
 /** The share of the calls of 30 loops that run out of order, if one call in twenty is cancelled. */
 export async function batchWithCancellations(options) {
   const { mesh, jobs, begun, within } = await start(options);
