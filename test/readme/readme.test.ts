@@ -55,10 +55,10 @@ describe('a project made by rpcnet init', () => {
   });
 
   test('loses no request while all its processes are replaced, as Kubernetes does it', async (t) => {
-    const [seed, ...ports] = await freePorts(13);
+    const [deadSeed, seed, ...ports] = await freePorts(14);
     const launch = (program: string, listen = 0): Pod => {
       const [admin, http] = [ports.pop(), ports.pop()];
-      const settings = `SEED=127.0.0.1:${seed} LISTEN=127.0.0.1:${listen} RPCNET_ADMIN=127.0.0.1:${admin} PORT=${http}`;
+      const settings = `SEED=127.0.0.1:${deadSeed},127.0.0.1:${seed} LISTEN=127.0.0.1:${listen} RPCNET_ADMIN=127.0.0.1:${admin} PORT=${http}`;
       const running = project.start(`cd hello && ${settings} exec node dist/${program}.js ${program}-${admin}`);
       return { running, probe: `http://127.0.0.1:${admin}`, url: `http://127.0.0.1:${http}/greet?name=Ada` };
     };

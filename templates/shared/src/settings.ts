@@ -4,7 +4,10 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import type { AllowUndefined, ClusterPeer, JoinOptions } from 'rpcnet/cluster';
 
-export const seed = process.env.SEED ?? '127.0.0.1:4001';
+/** SEED is one address, or several with commas between them. */
+const seeds = (process.env.SEED ?? '127.0.0.1:4001').split(',').map((address) => address.trim());
+/** The first seed. The gateway listens there, unless LISTEN is set. */
+export const seed = seeds[0] as string;
 /** Set where nodes share the certificate of their role, as in deploy/kubernetes.yaml. */
 const role = certifiedName('role');
 
@@ -12,7 +15,7 @@ const role = certifiedName('role');
 export const settings = {
   nodeId: ownName(process.argv[2] ?? certifiedName('node') ?? nameOfHost()),
   clusterName: process.env.CLUSTER_NAME || undefined,
-  seeds: [seed],
+  seeds,
   listen: ownAddress(process.env.LISTEN),
   advertiseAddress: process.env.ADVERTISE || undefined,
   authorize: role === undefined ? undefined : hasRoleOfName,
