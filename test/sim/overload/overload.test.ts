@@ -94,7 +94,7 @@ for (const by of ['timeout', 'signal'])
 describe('the limit that an overload has taught a queue', () => {
   it('is not kept low by users who press stop early', async () => {
     const share = await chatsWithStopButton({ stopped: 0.5 });
-    assert.ok(share <= 0.15, `${share}`);
+    assert.ok(share <= 0.12, `${share}`);
   });
 
   for (const own of [{ priority: 1 }, { tenant: 'quick' }])
