@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { YieldCounter } from '../../../../src/base/util/scheduler.ts';
 import { type EventSettings, eventStream } from '../../../../src/gateways/http/event-stream.ts';
 import { toPublicError } from '../../../../src/gateways/http/http-error.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
@@ -9,7 +8,6 @@ import { TestNetwork } from '../../../../src/testing.ts';
 function settingsOf({ clock }: TestNetwork): EventSettings<unknown> {
   return {
     clock,
-    counter: new YieldCounter(clock),
     toEvent: String,
     toError: () => assert.fail('no error is expected'),
   };
@@ -26,25 +24,6 @@ describe('server-sent events', () => {
       const { value } = await eventStream(items, items.next(), settings).next();
       assert.match(String(value), retryable ? /^retry: /m : /^id: end$/m);
     }
-  });
-
-  it('are written over several turns of the event loop when many items are ready, however many streams have them', async () => {
-    const network = new TestNetwork();
-    const settings = settingsOf(network);
-    async function* count(): AsyncGenerator<number> {
-      for (let item = 0; item < 500; item++) yield item;
-    }
-    let [written, inFirstTurn] = [0, 0];
-    setImmediate(() => {
-      inFirstTurn = written;
-    });
-    const write = async (): Promise<void> => {
-      const items = count();
-      for await (const _ of eventStream(items, items.next(), settings)) written++;
-    };
-    await network.run(Promise.all(Array.from({ length: 20 }, write)));
-    assert.equal(written, 20 * 501);
-    assert.ok(inFirstTurn > 0 && inFirstTurn < 5_000, `${inFirstTurn} events in the first turn`);
   });
 
   it('leave nothing behind at an item that takes long', async () => {

@@ -1,0 +1,145 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { setImmediate as microtasksDone } from 'node:timers/promises';
+import { ScheduledEvents, StreamScheduler } from '../../../../src/gateways/http/stream-scheduler.ts';
+
+/** Streams on an event loop whose iterations end only when the test says so. */
+function createLoop() {
+  let tasks = [];
+  const scheduler = new StreamScheduler({ now: () => 0, afterInput: (task) => tasks.push(task) });
+  const loop = {
+    /** The writes of each iteration, as `{ stream, value }`. */
+    iterations: [[]],
+    async step() {
+      await microtasksDone();
+      const due = tasks;
+      tasks = [];
+      loop.iterations.push([]);
+      for (const task of due) task();
+      await microtasksDone();
+    },
+    async runUntilIdle() {
+      do await loop.step();
+      while (tasks.length > 0);
+    },
+    open(source) {
+      const stream = { writes: [], end: undefined, events: new ScheduledEvents(source, scheduler) };
+      const write = async () => {
+        for (let result = await stream.events.next(); !result.done; result = await stream.events.next()) {
+          stream.writes.push(result.value);
+          loop.iterations.at(-1).push({ stream, value: result.value });
+        }
+        return 'done';
+      };
+      void write()
+        .catch((error) => error.message)
+        .then((end) => Object.assign(stream, { end }));
+      return stream;
+    },
+    /** Uses up the present iteration, and fills the queue. */
+    saturate: () => Array.from({ length: 200 }, () => loop.open(ready(numbers(300)))),
+  };
+  return loop;
+}
+
+const numbers = (count) => Array.from({ length: count }, (_, index) => `${index},`);
+const textOf = (events) => events.map((event) => Buffer.from(event).toString()).join('');
+
+/** Yields the events at once. A promise among them is awaited, and an error is thrown. */
+async function* ready(events) {
+  for (const event of events) {
+    if (event instanceof Error) throw event;
+    yield event;
+  }
+}
+
+describe('the stream scheduler of a gateway', () => {
+  it('lets each event of a light load be written at once and by itself', async () => {
+    const loop = createLoop();
+    const senders = [];
+    const next = () => new Promise((resolve) => senders.push(resolve));
+    const streams = Array.from({ length: 64 }, () => loop.open({ next }));
+    for (let count = 1; count <= 10; count++) {
+      for (const send of senders.splice(0)) send({ done: false, value: 'token' });
+      await microtasksDone();
+      assert.ok(streams.every(({ writes }) => writes.length === count));
+      await loop.step();
+    }
+  });
+
+  it('keeps iterations short, however many streams have events ready', async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.runUntilIdle();
+    const [first, ...later] = loop.iterations.map((writes) => writes.length);
+    assert.ok(first <= 200 + 128 && Math.max(...later) <= 2 * 128, `${first}, ${Math.max(...later)}`);
+  });
+
+  it('joins the ready events of a stream that is behind, completely and in order', async () => {
+    const loop = createLoop();
+    const streams = loop.saturate();
+    await loop.runUntilIdle();
+    for (const { writes, end } of streams) assert.deepEqual([textOf(writes), end], [textOf(numbers(300)), 'done']);
+    assert.ok(streams.flatMap(({ writes }) => writes).length < 200 * 10);
+  });
+
+  it('serves the streams that are behind round-robin', async () => {
+    const loop = createLoop();
+    const streams = loop.saturate();
+    await loop.runUntilIdle();
+    const order = loop.iterations.slice(1).flatMap((writes) => writes.map(({ stream }) => stream));
+    assert.equal(new Set(order.slice(0, streams.length)).size, streams.length);
+  });
+
+  it('writes fewer long events than short ones in an iteration, and never copies them', async () => {
+    const loop = createLoop();
+    const long = Buffer.alloc(65_536);
+    const streams = Array.from({ length: 20 }, () => loop.open(ready(['a', 'b', long, long, 'c'])));
+    await loop.runUntilIdle();
+    const longCounts = loop.iterations.map((writes) => writes.filter(({ value }) => value === long).length);
+    assert.ok(Math.max(...longCounts) <= 8, `${longCounts}`);
+    for (const { writes } of streams) assert.equal(writes.filter((value) => value === long).length, 2);
+  });
+
+  it("writes a new stream's first event at once, although other streams are behind", async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.step();
+    const { writes } = loop.open(ready(numbers(3)));
+    await microtasksDone();
+    assert.deepEqual(writes, ['0,']);
+  });
+
+  it('does not hold a batch back for an event that has not arrived', async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.step();
+    let send = (_event) => {};
+    const stream = loop.open(ready(['a', 'b', Buffer.from('ü'), new Promise((resolve) => (send = resolve))]));
+    await loop.runUntilIdle();
+    assert.deepEqual(stream.writes.map(String), ['a', 'bü']);
+    send('d');
+    await microtasksDone();
+    assert.deepEqual([textOf(stream.writes), stream.end], ['abüd', 'done']);
+  });
+
+  it('reports an error of the source after the events before it', async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.step();
+    const stream = loop.open(ready(['a', 'b', 'c', new Error('broke off')]));
+    await loop.runUntilIdle();
+    assert.deepEqual([stream.writes, stream.end], [['a', 'bc'], 'broke off']);
+  });
+
+  it('ends the source of a stream that is cancelled while it waits', async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.step();
+    const stream = loop.open(ready(numbers(10)));
+    await microtasksDone();
+    await stream.events.return();
+    await loop.runUntilIdle();
+    assert.deepEqual([stream.writes, stream.end], [['0,', '1,'], 'done']);
+  });
+});
