@@ -93,7 +93,7 @@ describe('the stream scheduler of a gateway', () => {
 
   it('writes fewer long events than short ones in an iteration, and never copies them', async () => {
     const loop = createLoop();
-    const long = Buffer.alloc(65_536);
+    const long = Buffer.alloc(524_288);
     const streams = Array.from({ length: 20 }, () => loop.open(ready(['a', 'b', long, long, 'c'])));
     await loop.runUntilIdle();
     const longCounts = loop.iterations.map((writes) => writes.filter(({ value }) => value === long).length);

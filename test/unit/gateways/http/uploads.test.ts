@@ -50,6 +50,30 @@ describe('an upload that makes no progress', () => {
   });
 });
 
+describe('many uploads of small chunks', () => {
+  it('are read over many iterations of the event loop, and arrive complete', async () => {
+    const { network, post } = start();
+    const senders = [];
+    let readCount = 0;
+    const responses = Array.from({ length: 50 }, async () => {
+      let count = 0;
+      const pull = async (file) => {
+        if (count === 1) await new Promise((send) => senders.push(send));
+        readCount++;
+        if (count++ < 40) file.enqueue(new Uint8Array(10));
+        else file.close();
+      };
+      return (await post('/count', new ReadableStream({ pull }, { highWaterMark: 0 }))).json();
+    });
+    await network.advance(1_000);
+    readCount = 0;
+    for (const send of senders) send();
+    await new Promise((done) => setImmediate(done));
+    assert.ok(readCount >= 50 && readCount < 300, `${readCount} chunks were read at once`);
+    assert.deepEqual(new Set(await network.run(Promise.all(responses))), new Set([400]));
+  });
+});
+
 describe('the response to an upload', () => {
   async function responseAfter(
     last: (file: WritableStreamDefaultWriter) => unknown,
