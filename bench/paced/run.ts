@@ -15,7 +15,7 @@ const SETTLE_MS = 300;
 
 const { values } = parseArgs({
   options: {
-    streams: { type: 'string', default: '30,300,1000' },
+    streams: { type: 'string', default: '30,300,1000,2000' },
     only: { type: 'string', default: Object.keys(STACK_NAMES).join() },
     rounds: { type: 'string', default: '5' },
     ms: { type: 'string', default: '2000' },
@@ -53,6 +53,7 @@ try {
     'p50',
     'p99',
     'p99 / grpc-js',
+    'new client',
   ];
   console.log(formatTable(head, rows));
 } finally {
@@ -93,6 +94,14 @@ function toRows(streams: number, rounds: readonly Round[]): string[][] {
     const cpu = [id === 'floor' ? '' : `${of('workerUs').toFixed(1)} us`, `${of('gatewayUs').toFixed(1)} us`];
     const delays = [formatTime(of('p50Us')), formatTime(of('p99Us')), ratio(({ p99Us }) => p99Us)];
     const total = ratio(({ workerUs, gatewayUs }) => workerUs + gatewayUs);
-    return [String(streams), STACK_NAMES[id], formatRate(of('tokensPerSecond')), ...cpu, total, ...delays];
+    return [
+      String(streams),
+      STACK_NAMES[id],
+      formatRate(of('tokensPerSecond')),
+      ...cpu,
+      total,
+      ...delays,
+      formatTime(of('newClientUs')),
+    ];
   });
 }

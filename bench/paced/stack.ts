@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { BenchProcess } from '../shared/bench-process.ts';
 import type { BenchIdentity } from '../shared/contender.ts';
 import type { MemoryUse } from '../shared/memory.ts';
+import { timeNewClients } from '../shared/new-clients.ts';
 import type { StackCommand } from './stack-process.ts';
 import { TokenReaders } from './token-readers.ts';
 
@@ -24,6 +25,8 @@ export interface TokenFigures {
   /** The delay of a token. */
   readonly p50Us: number;
   readonly p99Us: number;
+  /** The median time from a new client's connection to its first token. */
+  readonly newClientUs: number;
 }
 
 /** A worker process and a gateway process. */
@@ -63,7 +66,8 @@ export class Stack {
     const [workerBefore, gatewayBefore] = await this.#ask<number>('cpu');
     const startedAt = performance.now();
     readers.clear();
-    await sleep(ms);
+    const request = 'GET /?pauseMs=1 HTTP/1.1\r\nHost: gateway\r\n\r\n';
+    const newClientMs = await timeNewClients({ port: this.#port, request, token: 'data: "', ms });
     const [worker, gateway] = await this.#ask<number>('cpu');
     readers.check();
     const { tokens, delays } = readers;
@@ -73,6 +77,7 @@ export class Stack {
       gatewayUs: (gateway - gatewayBefore) / tokens,
       p50Us: delays.percentile(0.5),
       p99Us: delays.percentile(0.99),
+      newClientUs: 1_000 * newClientMs,
     };
   }
 

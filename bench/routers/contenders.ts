@@ -34,7 +34,7 @@ export interface Contender {
 
 const RPCNET = fileURLToPath(new URL('../../dist/cli/rpcnet.js', import.meta.url));
 const BARE_HOP = fileURLToPath(new URL('bare-hop.mjs', import.meta.url));
-const ALL_PARTS: readonly Part[] = ['cost', 'chat', 'faults'];
+const ALL_PARTS: readonly Part[] = ['cost', 'chat', 'faults', 'saturation'];
 const STALL_SECONDS = 5;
 
 export const CONTENDERS: readonly Contender[] = [
@@ -89,6 +89,7 @@ function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, resum
 async function startSglang(site: Site, { part, port, servers }: Setup): Promise<void> {
   const tuning = {
     cost: [],
+    saturation: [],
     // The default thresholds suit servers with hundreds of slots, and system prompts that are a small part of a request.
     chat: ['--balance-abs-threshold', 8, '--cache-threshold', 0.7],
     faults: ['--health-check-interval-secs', 2, '--health-check-timeout-secs', 2],
@@ -110,7 +111,7 @@ async function startSglang(site: Site, { part, port, servers }: Setup): Promise<
 async function startHaproxy(site: Site, { part, port, servers, capacity }: Setup): Promise<void> {
   const file = join(FOLDER, `haproxy-${port}.cfg`);
   const configuration = `global
-  maxconn 2000
+  maxconn 4000
 defaults
   mode http
   option http-no-delay

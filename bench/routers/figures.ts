@@ -2,7 +2,7 @@
 import { formatTable } from '../shared/format.ts';
 import { median } from '../shared/statistics.ts';
 
-export const PARTS = ['cost', 'chat', 'faults'] as const;
+export const PARTS = ['cost', 'chat', 'faults', 'saturation'] as const;
 export type Part = (typeof PARTS)[number];
 
 /** The figures of one contender in one round, by column. */
@@ -19,6 +19,7 @@ export const EMBEDDINGS_CPU = 'CPU for 2 MB of embeddings, µs';
 export const HITS_OF_IDEAL = 'hits against the ideal';
 export const FIRST_TOKEN_MEAN = 'mean first token, ms';
 export const BUSIEST = 'busiest server';
+export const DELIVERED = 'tokens a second';
 export const BROKEN = 'broken responses';
 
 interface Ratio {
@@ -35,6 +36,7 @@ const RATIOS: readonly Ratio[] = [
   { column: REQUEST_CPU, id: 'sidecars', otherId: 'two-hops' },
   { column: PROMPT_CPU, id: 'server', otherId: 'sglang' },
   { column: EMBEDDINGS_CPU, id: 'server', otherId: 'sglang' },
+  { column: DELIVERED, id: 'server', otherId: 'sglang' },
   { column: FIRST_TOKEN_MEAN, table: 'agent-chat:two', id: 'server', otherId: 'sglang' },
   { column: FIRST_TOKEN_MEAN, table: 'agent-chat:restart', id: 'server', otherId: 'sglang' },
 ];

@@ -21,8 +21,8 @@ export interface Plan {
   readonly profileFolder: string | undefined;
 }
 
-export const USAGE = `Usage: npm run bench -- routers [cost] [chat] [faults] [--only A,B] [--rounds N] [--seconds N] [--together N]
-                                [--workloads NAME[:two][:restart][:capacity][:fallback],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
+export const USAGE = `Usage: npm run bench -- routers [cost] [chat] [faults] [saturation] [--only A,B] [--rounds N] [--seconds N]
+                                [--together N] [--workloads NAME[:two][:restart][:capacity][:fallback],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
 
 const ALIASES = new Map([
   ['server-no-capacity', 'server'],

@@ -5,8 +5,9 @@ import { measureCost } from './cost.ts';
 import { measureFaults } from './faults.ts';
 import { BROKEN, formatSamples, type Part, ratiosOf, type Sample } from './figures.ts';
 import { type Plan, parsePlan, USAGE } from './plan.ts';
+import { measureSaturation } from './saturation.ts';
 
-const MEASURE = { cost: measureCost, chat: measureChat, faults: measureFaults };
+const MEASURE = { cost: measureCost, chat: measureChat, faults: measureFaults, saturation: measureSaturation };
 
 const plan = readPlan();
 const samples: Sample[] = [];
