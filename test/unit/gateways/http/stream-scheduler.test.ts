@@ -91,14 +91,18 @@ describe('the stream scheduler of a gateway', () => {
     assert.equal(new Set(order.slice(0, streams.length)).size, streams.length);
   });
 
-  it('writes fewer long events than short ones in an iteration, and never copies them', async () => {
+  it('reads fewer long events than short ones in an iteration, and neither holds nor copies them', async () => {
     const loop = createLoop();
     const long = Buffer.alloc(524_288);
-    const streams = Array.from({ length: 20 }, () => loop.open(ready(['a', 'b', long, long, 'c'])));
+    let readCount = 0;
+    const next = async () => (readCount++ < 200 ? { done: false, value: long } : { done: true });
+    const streams = Array.from({ length: 20 }, () => loop.open({ next }));
+    await microtasksDone();
+    assert.equal(loop.iterations[0].length, readCount);
     await loop.runUntilIdle();
-    const longCounts = loop.iterations.map((writes) => writes.filter(({ value }) => value === long).length);
-    assert.ok(Math.max(...longCounts) <= 8, `${longCounts}`);
-    for (const { writes } of streams) assert.equal(writes.filter((value) => value === long).length, 2);
+    const laterCounts = loop.iterations.slice(1).map((writes) => writes.length);
+    assert.ok(Math.max(...laterCounts) <= 8, `${laterCounts}`);
+    assert.equal(streams.flatMap(({ writes }) => writes).filter((value) => value === long).length, 200);
   });
 
   it("writes a new stream's first event at once, although other streams are behind", async () => {

@@ -75,6 +75,20 @@ describe('many uploads of small chunks', () => {
 });
 
 describe('the response to an upload', () => {
+  it('is read ahead over many iterations of the event loop', async () => {
+    const network = new TestNetwork();
+    let readCount = 0;
+    const next = async () => ({ done: false, value: `${readCount++}` });
+    const channel = { unary() {}, stream: () => ({ next }) };
+    const gateway = new HttpGateway(channel, { runtime: network.host('gateway') });
+    gateway.route('/progress', files.methods.progress);
+    void gateway.fetch(
+      new Request('http://gateway/progress', { method: 'POST', duplex: 'half', body: new ReadableStream() }),
+    );
+    while (readCount === 0) await new Promise((done) => setImmediate(done));
+    assert.ok(readCount > 100 && readCount < 1_000, `${readCount}`);
+  });
+
   async function responseAfter(
     last: (file: WritableStreamDefaultWriter) => unknown,
   ): Promise<{ response: Response; text: string }> {
