@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Clock } from '../../../src/base/interfaces/environment.ts';
-import { Scheduler } from '../../../src/base/util/scheduler.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/links/concurrency-limiter.ts';
 import { TestNetwork } from '../../../src/testing.ts';
@@ -47,24 +46,17 @@ describe('a concurrency limiter', () => {
     assert.equal(await network.run(limiter.serve(() => 'next')), 'next');
   });
 
-  it('gives each an event-loop iteration of its own, in order', async () => {
-    const turns: (() => void)[] = [];
+  it('serves all admitted requests after the input of one event-loop iteration, in order', async () => {
+    const tasks: (() => void)[] = [];
     const runtime = new TestNetwork().host('here');
-    const clock: Clock = { ...runtime.clock, afterInput: (task) => void turns.push(task) };
-    const limiter = new ConcurrencyLimiter({
-      runtime: { ...runtime, scheduler: new Scheduler(clock) },
-      what: 'tests',
-      capacity: 3,
-    });
+    const clock: Clock = { ...runtime.clock, afterInput: (task) => void tasks.push(task) };
+    const limiter = new ConcurrencyLimiter({ runtime: { ...runtime, clock }, what: 'tests', capacity: 3 });
     const order: number[] = [];
     for (const i of [1, 2, 3]) void limiter.serve(() => order.push(i));
-    for (const served of [1, 2, 3]) {
-      await new Promise<void>((resolve) => setImmediate(resolve));
-      assert.equal(turns.length, 1);
-      turns.shift()?.();
-      await new Promise<void>((resolve) => setImmediate(resolve));
-      assert.equal(order.length, served);
-    }
+    await new Promise<void>((resolve) => setImmediate(resolve));
+    assert.deepEqual(order, []);
+    for (const task of tasks.splice(0)) task();
+    await new Promise<void>((resolve) => setImmediate(resolve));
     assert.deepEqual(order, [1, 2, 3]);
   });
 });
