@@ -156,20 +156,15 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
 }
 
 /**
- * Returns the duration that a real node would measure for a stall of `stallMs`. A real node has a
- * timer that ticks every 100 ms, and measures how late the tick is (`cluster/swim-driver.ts`). It
- * therefore misses the part of the stall before the next tick was due.
- *
- * `sinceStartMs` is the time from the node's start to the beginning of the stall, which determines
- * when that tick was due. Returns 0 if the tick is only slightly late.
+ * Returns the duration that a real node would measure for a stall. A real node measures how overdue
+ * its earliest timer is (`cluster/swim-driver.ts`), so it misses the part of the stall before that
+ * timer was due. `overdueMs` is that delay. Returns 0 if the timer is only slightly late.
  */
-export function noticedStallMs(stallMs: number, sinceStartMs: number): number {
-  const lateMs = stallMs + (sinceStartMs % STALL_CHECK_TICK_MS) - STALL_CHECK_TICK_MS;
-  return lateMs < STALL_TOLERANCE_MS ? 0 : lateMs;
+export function noticedStallMs(overdueMs: number): number {
+  return overdueMs < STALL_TOLERANCE_MS ? 0 : overdueMs;
 }
 
 /** The number of datagrams that libuv reads from one socket in one iteration of the event loop. */
 export const READ_AT_ONCE = 32;
 
-const STALL_CHECK_TICK_MS = 100;
 const STALL_TOLERANCE_MS = 50;

@@ -63,7 +63,8 @@ export class SimulatedNode {
   #callsServed = 0;
   readonly #environment: NodeEnvironment;
   readonly #timers = new Map<number, ScheduledAction>();
-  readonly #startedMs: number;
+  /** When the first timer became due during the present stall, if any has. */
+  #overdueSinceMs: number | undefined;
   readonly #inputGate = new InputGate();
 
   constructor(options: SimulatedNodeOptions, environment: NodeEnvironment) {
@@ -75,7 +76,6 @@ export class SimulatedNode {
     this.gossipAddress = gossipAddress;
     this.seeds = seeds;
     this.#environment = environment;
-    this.#startedMs = environment.queue.nowMs;
     const phiDetector = new PhiDetector(nodeId, options.phi, settings.heartbeatIntervalMs);
     this.swim = new Swim({
       ...options,
@@ -153,7 +153,7 @@ export class SimulatedNode {
    */
   pause(): boolean {
     if (this.#inputGate.isStalled) return false;
-    this.#inputGate.stall(this.#nowMs);
+    this.#inputGate.stall();
     return true;
   }
 
@@ -162,9 +162,9 @@ export class SimulatedNode {
    * would.
    */
   resume(place: StallPlace = 'timer'): void {
-    const stalledSinceMs = this.#inputGate.endStall();
-    if (stalledSinceMs === undefined || this.phase === 'gone') return;
-    const noticedMs = noticedStallMs(this.#nowMs - stalledSinceMs, stalledSinceMs - this.#startedMs);
+    if (!this.#inputGate.endStall() || this.phase === 'gone') return;
+    const noticedMs = noticedStallMs(this.#nowMs - (this.#overdueSinceMs ?? this.#nowMs));
+    this.#overdueSinceMs = undefined;
     if (noticedMs > 0) this.#applyEffects(this.swim.noteStall(noticedMs, this.#nowMs));
     this.#inputGate.release(place, () => this.isRunning);
   }
@@ -246,6 +246,7 @@ export class SimulatedNode {
   #schedule(timer: SwimTimer, afterMs: number): void {
     const action = this.#environment.queue.after(afterMs, () => {
       this.#timers.delete(timer.generation);
+      if (this.#inputGate.isStalled) this.#overdueSinceMs ??= this.#nowMs;
       this.#whenAwake('timer', () => this.#applyEffects(this.swim.handleTimer(timer, this.#nowMs)));
     });
     this.#timers.set(timer.generation, action);
@@ -273,13 +274,13 @@ export function hashTags(encoded: Uint8Array): string {
  * ("stalled"). Only messages are held while the node does not read its sockets ("deaf").
  */
 class InputGate {
-  #stalledSinceMs: number | undefined;
+  #isStalled = false;
   #isHoldingMessages = false;
   #waitingInputs: WaitingInput[] = [];
   #waitingDatagrams = 0;
 
   get isStalled(): boolean {
-    return this.#stalledSinceMs !== undefined;
+    return this.#isStalled;
   }
 
   /**
@@ -287,7 +288,7 @@ class InputGate {
    * a datagram that is dropped because the socket's buffer is full.
    */
   pass(kind: WaitingInput['kind'], action: () => void): boolean {
-    const mustWait = this.#stalledSinceMs !== undefined || (this.#isHoldingMessages && kind !== 'timer');
+    const mustWait = this.#isStalled || (this.#isHoldingMessages && kind !== 'timer');
     if (!mustWait) action();
     else if (kind === 'datagram' && this.#waitingDatagrams >= SOCKET_BUFFER_DATAGRAMS) return false;
     else {
@@ -297,18 +298,15 @@ class InputGate {
     return true;
   }
 
-  stall(nowMs: number): void {
-    this.#stalledSinceMs ??= nowMs;
+  stall(): void {
+    this.#isStalled = true;
   }
 
-  /**
-   * Ends the stall and returns the time at which it began, or undefined if the node was not
-   * stalled.
-   */
-  endStall(): number | undefined {
-    const stalledSinceMs = this.#stalledSinceMs;
-    this.#stalledSinceMs = undefined;
-    return stalledSinceMs;
+  /** Ends the stall. Returns false if the node was not stalled. */
+  endStall(): boolean {
+    const wasStalled = this.#isStalled;
+    this.#isStalled = false;
+    return wasStalled;
   }
 
   setDeaf(isDeaf: boolean): void {
