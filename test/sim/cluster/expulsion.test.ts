@@ -344,8 +344,10 @@ describe('a member that expels others', () => {
       const unreached: (readonly string[])[] = [];
       for (const { cluster } of others.slice(1))
         unreached.push((await network.run(cluster.security.expel('n8', 'compromised'))).unreached);
-      assert.ok(unreached[0]?.includes('n5'), 'one node is not enough any more');
-      assert.ok(!unreached[1]?.includes('n5'));
+      // Which of the other nodes has used up its trust in n6 depends on who has synced with whom.
+      const refusing = unreached.map((nodeIds) => others.filter(({ nodeId }) => nodeIds.includes(nodeId)).length);
+      assert.ok((refusing[0] ?? 0) > 0, 'one node is not enough any more');
+      assert.equal(refusing[1], 0);
       await network.advance(5_000);
       for (const { cluster } of others) assert.equal(cluster.node('n8')?.state, 'left');
     });
