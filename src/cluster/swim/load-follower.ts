@@ -17,6 +17,8 @@ export class LoadFollower {
   #remainingInRound: string[] = [];
   /** The sequence number of the unacknowledged load ping to each member, by node id. */
   readonly #pendingPings = new Map<string, number>();
+  /** The pings that the last tick did not need. The next tick may use them, if several loads expire together. */
+  #unusedPings = 0;
 
   constructor(context: SwimContext, gossip: Gossip) {
     this.#context = context;
@@ -50,13 +52,14 @@ export class LoadFollower {
   tick(now: number): void {
     if (this.#followedNodeIds.size === 0) return;
     this.#context.timers.set('loads', 0, TICK_INTERVAL_MS);
-    let pingsLeft = Math.min(
-      MAX_PINGS_PER_TICK,
-      Math.ceil((this.#followedNodeIds.size * TICK_INTERVAL_MS) / this.#context.settings.loadIntervalMs),
+    const pingsPerTick = Math.ceil(
+      (this.#followedNodeIds.size * TICK_INTERVAL_MS) / this.#context.settings.loadIntervalMs,
     );
+    let pingsLeft = Math.min(MAX_PINGS_PER_TICK, this.#unusedPings + pingsPerTick);
     // Check at most as many nodes as are followed, so that the loop ends even if none needs a ping.
     for (let checksLeft = this.#followedNodeIds.size; checksLeft > 0 && pingsLeft > 0; checksLeft--)
       if (this.#pingIfStale(this.#nextFollowedId(), now)) pingsLeft -= 1;
+    this.#unusedPings = pingsLeft;
   }
 
   /** Completes a load ping. Returns false if the ack matches no pending load ping. */

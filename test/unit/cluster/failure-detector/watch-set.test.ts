@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { PhiDetector, WatchSet } from '../../../../src/cluster/failure-detector/phi.ts';
+import { PhiDetector } from '../../../../src/cluster/failure-detector/phi.ts';
+import { WatchSet } from '../../../../src/cluster/failure-detector/watch-set.ts';
 
 test('in a small cluster every node is watched', () => {
   assert.deepEqual([...watching('me', ['a', 'b', 'c', 'd']).chosen()].sort(), ['a', 'b', 'c', 'd']);
@@ -39,20 +40,25 @@ test('when a watched peer goes, the others stay', () => {
   const set = watching('me', peers);
   const [first, ...rest] = set.chosen();
   set.remove(first as string);
-  assert.deepEqual(set.chosen().slice(0, 3), rest);
+  assert.deepEqual(
+    set.chosen().filter((peer) => rest.includes(peer)),
+    rest,
+  );
 });
 
-test('each node of a large cluster is watched by some', () => {
+test('each node of a large cluster is watched by the four nodes that it watches', () => {
   const ids = Array.from({ length: 200 }, (_, i) => `node-${i}`);
-  const watchers = new Map<string, number>();
-  for (const id of ids)
-    for (const peer of watching(
+  const chosenBy = new Map(
+    ids.map((id) => [
       id,
-      ids.filter((other) => other !== id),
-    ).chosen())
-      watchers.set(peer, (watchers.get(peer) ?? 0) + 1);
-  assert.ok(watchers.size > 190, `${watchers.size} of 200 are watched`);
-  assert.ok(Math.max(...watchers.values()) <= 16);
+      watching(
+        id,
+        ids.filter((other) => other !== id),
+      ).chosen(),
+    ]),
+  );
+  for (const [id, chosen] of chosenBy)
+    assert.deepEqual(ids.filter((other) => chosenBy.get(other)?.includes(id)).sort(), [...chosen].sort());
 });
 
 test('peers with an open connection are watched besides, as long as they take part', () => {
