@@ -44,6 +44,14 @@ export class WorkerLoad {
   unexplained = 0;
   /** The number of calls from other clients in the last report. */
   #otherClientsCalls = 0;
+  /** The highest value of `own` since the last report. */
+  #peakOwn = 0;
+  /**
+   * Whether the last report may consist only of calls from this process. A report can arrive after
+   * the responses to the calls that it counts. Those calls would then seem to come from other
+   * clients, and would drive an `affinity` key away from an idle worker.
+   */
+  #mayReportOnlyOwn = false;
   #reportedAtMs: number | undefined;
   #reportWeight = OTHER_CLIENTS_WEIGHT;
   /**
@@ -91,7 +99,8 @@ export class WorkerLoad {
    */
   callsOf(service: number): number {
     const serviceShare = this.shareOf(service);
-    return serviceShare.own + this.#unknownServiceShare.own + this.#otherClientsCallsOf(serviceShare);
+    const otherClientsCalls = this.#mayReportOnlyOwn ? 0 : this.#otherClientsCallsOf(serviceShare);
+    return serviceShare.own + this.#unknownServiceShare.own + otherClientsCalls;
   }
 
   /** Like {@link callsOf}, but estimates the service's part of the worker's `cost`, in calls. */
@@ -122,6 +131,7 @@ export class WorkerLoad {
   addOwn(change: 1 | -1, share: ServiceShare): void {
     share.own += change;
     this.own += change;
+    this.#peakOwn = Math.max(this.#peakOwn, this.own);
     this.update();
   }
 
@@ -144,6 +154,8 @@ export class WorkerLoad {
     }
     this.reported = load;
     this.#reportedAtMs = atMs;
+    this.#mayReportOnlyOwn = load <= this.#peakOwn;
+    this.#peakOwn = this.own;
     this.#otherClientsCalls = Math.max(0, load - this.own);
     this.unexplained = Math.max(0, this.#otherClientsCalls - this.assigned);
     this.#reportWeight = OTHER_CLIENTS_WEIGHT;
@@ -183,7 +195,7 @@ export class WorkerLoad {
       const cost = roundToHalf(
         this.#reportWeight * this.unexplained + this.#estimatedOtherLoad + this.own + this.assigned,
       );
-      worker.callsInFlight = this.#otherClientsCalls + this.own;
+      worker.callsInFlight = (this.#mayReportOnlyOwn ? 0 : this.#otherClientsCalls) + this.own;
       worker.cost = worker.capacity === Number.POSITIVE_INFINITY ? cost : cost / worker.capacity;
     }
     if (isFull === this.#isFull) return;

@@ -199,6 +199,17 @@ describe('a cluster client', () => {
     assert.equal(seen.size, 1);
   });
 
+  it("keeps a key on its worker when a load report of the caller's own call arrives after the response", async () => {
+    const { network, client } = await started(3);
+    network.setConditions({ latencyMs: 1, jitterMs: 20 });
+    const seen = new Set<string>();
+    for (let i = 0; i < 400; i++) {
+      seen.add(String(await network.run(client.callWorker('W.slow', Buffer.from('30'), undefined, { affinity: 'a' }))));
+      await network.advance(30);
+    }
+    assert.equal(seen.size, 1);
+  });
+
   it('keeps calls of a generated client with one key on one worker, streams included', async () => {
     const { network, client, workers } = await started(5);
     const seen = new Set<string>();
@@ -212,6 +223,8 @@ describe('a cluster client', () => {
         },
       });
     }
+    // A key may move when a further worker announces the service, so wait for all announcements.
+    await network.advance(1_000);
     const compute = new ComputeClient(client.channel('role=worker'));
     for (let i = 0; i < 10; i++) {
       await network.run(compute.ping({ affinity: 'user-7' }));
