@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { type ClusterPlan, plansFor, plansForSizes } from './plan.ts';
+import { type ClusterPlan, plansFor, plansForSizes, thousandPlan } from './plan.ts';
 
 /** What the benchmark of the cluster was told to do. */
 export interface ClusterArguments {
@@ -18,7 +18,8 @@ export function readClusterArguments(args: readonly string[]): ClusterArguments 
   const { values } = parseArgs({
     args: [...args],
     options: {
-      nodes: { type: 'string', default: '1000' },
+      nodes: { type: 'string', default: '200' },
+      thousand: { type: 'boolean', default: false },
       sizes: { type: 'string' },
       quick: { type: 'boolean', default: false },
       'no-simulation': { type: 'boolean', default: false },
@@ -30,8 +31,9 @@ export function readClusterArguments(args: readonly string[]): ClusterArguments 
   });
   if (values.help) return undefined;
   const { sizes, quick, profile } = values;
-  const plans =
-    sizes === undefined
+  const plans = values.thousand
+    ? [thousandPlan()]
+    : sizes === undefined
       ? plansFor(parseSize('--nodes', values.nodes), quick)
       : plansForSizes(
           sizes.split(',').map((size) => parseSize('--sizes', size)),
@@ -59,9 +61,10 @@ const MAX_NODES = 5_000;
 
 export const CLUSTER_USAGE: string = `npm run bench -- cluster [options]
 
-  --nodes N        the largest cluster (1000); smaller ones are measured too, so that the growth shows
+  --nodes N        the largest cluster (200); smaller ones are measured too, so that the growth shows
   --sizes A,B      clusters of these sizes only
-  --quick          about six minutes instead of twenty, with fewer crashes and more noise
+  --thousand       only a cluster of 1,000 nodes, which starts 12 at a time; about ten minutes
+  --quick          about five minutes instead of twenty, with fewer crashes and more noise
   --no-simulation  without the figures of the simulation
   --no-heartbeats  nodes watch nobody, which is most of their work: more of them fit on a machine
   --json FILE      where the results go (bench/results/cluster.json)

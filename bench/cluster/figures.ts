@@ -48,7 +48,7 @@ const crashing = ({ result }: MeasuredSize): Strain | undefined => result.crashe
 
 const FIGURES: readonly Figure[] = [
   {
-    name: 'all started within a second, one view',
+    name: 'from the first start to one view',
     of: ({ result }) => result.formation.viewMs,
     format: seconds,
     strain: formation,
@@ -60,6 +60,7 @@ const FIGURES: readonly Figure[] = [
     of: ({ result: { formation: formed } }) => formed.totals.cpuMs / formed.nodes,
     format: (ms) => `${ms.toFixed(0)} ms`,
   },
+  { name: '... false failures meanwhile', of: ({ result }) => result.falseAlarmsAtStart.failures, format: String },
   { name: 'crashes', of: ({ result }) => result.crashes?.times.length, format: String },
   {
     name: '... known to all, median',
@@ -108,7 +109,7 @@ const FIGURES: readonly Figure[] = [
     strain: worstStrain,
   },
   { name: 'at rest, sent in a second as gossip', of: ({ result }) => gossipRate(result.idle), format: formatBytes },
-  { name: '... as calls (views, TLS included)', of: ({ result }) => callRate(result.idle), format: formatBytes },
+  { name: '... as calls (views, handshakes included)', of: ({ result }) => callRate(result.idle), format: formatBytes },
   {
     name: '... together',
     of: ({ result }) => gossipRate(result.idle) + callRate(result.idle),

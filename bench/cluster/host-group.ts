@@ -1,6 +1,7 @@
 import { BenchProcess } from '../shared/bench-process.ts';
 import type { HostCommand } from './host-process.ts';
 import type { HostSettings } from './hosted-node.ts';
+import { loopbackBytes } from './loopback-traffic.ts';
 import type { HostProgress, LoopDelay, StartOrder } from './node-host.ts';
 import type { Departure, FalseAlarms } from './observations.ts';
 import { addTotals, NO_TOTALS, type Totals } from './totals.ts';
@@ -93,8 +94,9 @@ export class HostGroup {
 
   async totals(): Promise<{ readonly totals: Totals; readonly delay: LoopDelay }> {
     const parts = await this.#askAll<{ readonly totals: Totals; readonly delay: LoopDelay }>({ kind: 'totals' });
+    const sum = parts.map(({ totals }) => totals).reduce(addTotals, NO_TOTALS);
     return {
-      totals: parts.map(({ totals }) => totals).reduce(addTotals, NO_TOTALS),
+      totals: { ...sum, callBytes: loopbackBytes() - sum.gossipBytes },
       delay: {
         p99Ms: Math.max(...parts.map(({ delay }) => delay.p99Ms)),
         maxMs: Math.max(...parts.map(({ delay }) => delay.maxMs)),

@@ -11,9 +11,11 @@ import { viewDigest } from './view-digest.ts';
 export interface HostSettings {
   readonly identity: BenchIdentity;
   readonly phi: PhiOptions;
+  /** How many nodes of the process join at the same time. */
+  readonly maxJoining: number;
 }
 
-/** One life of a real node: a server on TLS, a UDP socket, and its membership. */
+/** One life of a real node: a server on the default transport, a UDP socket, and its membership. */
 export class HostedNode {
   readonly nodeId: string;
   readonly #observations: Observations;
@@ -30,7 +32,7 @@ export class HostedNode {
     this.nodeId = nodeId;
     this.#settings = settings;
     this.#observations = observations;
-    this.#server = new Server({ ...settings.identity, transport: 'tls' });
+    this.#server = new Server(settings.identity);
   }
 
   /** Gives the address. */

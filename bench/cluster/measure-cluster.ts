@@ -17,6 +17,8 @@ export interface ClusterResult {
   readonly killed?: { readonly nodes: number; readonly knownToAllMs: number; readonly strain: Strain };
   /** Bytes that each node added to what its process held before it started any. */
   readonly heldBytesPerNode: number;
+  /** From the first start until the cluster has settled. */
+  readonly falseAlarmsAtStart: FalseAlarms;
   /** From the first start to the end. */
   readonly falseAlarms: FalseAlarms;
 }
@@ -35,19 +37,28 @@ export async function measureCluster(
   const group = new HostGroup(nodeIds, { processes: plan.processes, nodeOptions, tell });
   try {
     const phi = plan.isPhiOn ? {} : { watchCount: 0 };
-    expectRoomForNodes(await group.open({ identity, phi }), plan);
+    expectRoomForNodes(await group.open({ identity, phi, maxJoining: plan.maxJoining }), plan);
     const heldBefore = await group.heldBytes();
     tell(`starting ${plan.nodes} nodes in ${plan.processes} processes`);
     const formation = await form(group, plan);
     tell(`one view after ${(formation.viewMs / 1_000).toFixed(1)} s; settling`);
     await rest(group, plan.settleMs);
+    const falseAlarmsAtStart = await group.falseAlarms();
     tell(`at rest for ${plan.idleMs / 1_000} s`);
     const idle = await rest(group, plan.idleMs);
     const heldBytesPerNode = ((await group.heldBytes()) - heldBefore) / plan.nodes;
     // Collecting garbage stops every process for a while.
     await rest(group, RECOVER_MS);
     const restless = plan.isIdleOnly ? {} : await measureChanges(group, plan);
-    return { plan, formation, idle, heldBytesPerNode, ...restless, falseAlarms: await group.falseAlarms() };
+    return {
+      plan,
+      formation,
+      idle,
+      heldBytesPerNode,
+      ...restless,
+      falseAlarmsAtStart,
+      falseAlarms: await group.falseAlarms(),
+    };
   } finally {
     await group.close();
   }
@@ -57,13 +68,13 @@ async function measureChanges(
   group: HostGroup,
   plan: ClusterPlan,
 ): Promise<Pick<ClusterResult, 'churn' | 'crashes' | 'killed'>> {
-  group.tell(`churn for ${plan.churnMs / 1_000} s`);
-  const changed = await churn(group, plan.churnMs);
+  if (plan.churnMs > 0) group.tell(`churn for ${plan.churnMs / 1_000} s`);
+  const changed = plan.churnMs > 0 ? { churn: await churn(group, plan.churnMs) } : {};
   group.tell(`${plan.crashes} crashes, ${plan.crashesAtOnce} in a row`);
   const crashes = await crashNodes(group, plan);
-  if (!plan.killsProcess) return { churn: changed, crashes };
+  if (!plan.killsProcess) return { ...changed, crashes };
   group.tell('killing a whole process');
-  return { churn: changed, crashes, killed: await killProcess(group) };
+  return { ...changed, crashes, killed: await killProcess(group) };
 }
 
 const RECOVER_MS = 3_000;

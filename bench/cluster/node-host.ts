@@ -3,7 +3,6 @@ import { HostedNode, type HostSettings } from './hosted-node.ts';
 import { Observations } from './observations.ts';
 import { sharedNow } from './shared-clock.ts';
 import { addTotals, NO_TOTALS, type Totals, totalsOf } from './totals.ts';
-import { ServerTraffic } from './traffic.ts';
 
 /** A node that is to be started, at a time on the shared clock. */
 export interface StartOrder {
@@ -36,7 +35,6 @@ export class NodeHost {
   readonly observations: Observations = new Observations();
   readonly #settings: HostSettings;
   readonly #nodes = new Map<string, HostedNode>();
-  readonly #traffic = new ServerTraffic();
   readonly #delay: IntervalHistogram = monitorEventLoopDelay({ resolution: 20 });
   readonly #failures: string[] = [];
   readonly #waiting: StartOrder[] = [];
@@ -55,10 +53,7 @@ export class NodeHost {
     return this.#create(nodeId).listen();
   }
 
-  /**
-   * Starts nodes when their time has come, or later when so many are joining already that the machine does not keep up: all at once would take so long that every
-   * attempt of every node ran out of time, and none would ever join.
-   */
+  /** Starts nodes when their time has come, or later if `maxJoining` nodes are still joining. */
   start(orders: readonly StartOrder[]): void {
     for (const order of orders) setTimeout(() => this.#enqueue(order), Math.max(0, order.atMs - sharedNow()));
   }
@@ -92,7 +87,6 @@ export class NodeHost {
     const { user, system } = process.cpuUsage();
     let totals = addTotals(this.#ended, {
       ...NO_TOTALS,
-      callBytes: this.#traffic.bytes,
       cpuMs: (user + system) / 1_000,
     });
     for (const { stats } of this.#nodes.values()) if (stats !== undefined) totals = addTotals(totals, totalsOf(stats));
@@ -121,7 +115,7 @@ export class NodeHost {
   }
 
   #startWaiting(): void {
-    while (this.#joining < MAX_JOINING) {
+    while (this.#joining < this.#settings.maxJoining) {
       const order = this.#waiting.shift();
       if (order === undefined) return;
       this.#joining += 1;
@@ -142,6 +136,3 @@ export class NodeHost {
     }
   }
 }
-
-/** On a machine that keeps up a join takes some 20 ms: a process starts a hundred nodes within a second. */
-const MAX_JOINING = 3;

@@ -4,6 +4,8 @@ export interface ClusterPlan {
   readonly processes: number;
   /** Within which time all nodes are started. */
   readonly spreadMs: number;
+  /** How many nodes of one process join at the same time. */
+  readonly maxJoining: number;
   /** Rest before the first measurement. */
   readonly settleMs: number;
   readonly idleMs: number;
@@ -36,12 +38,18 @@ export function plansForSizes(sizes: readonly number[], isQuick: boolean): reado
   return sizes.map((size) => planFor(size, isQuick));
 }
 
+/** A thousand nodes, which take so long to start that only their rest and a few crashes are measured. */
+export function thousandPlan(): ClusterPlan {
+  return { ...planFor(1_000, true), idleMs: 30_000, churnMs: 0, crashes: MIN_CRASHES };
+}
+
 function planFor(nodes: number, isQuick: boolean): ClusterPlan {
   const crashesAtOnce = Math.max(1, Math.min(MAX_CRASHES_AT_ONCE, Math.floor(nodes / NODES_FOR_A_CRASH)));
   return {
     nodes,
     processes: Math.min(MAX_PROCESSES, Math.max(2, Math.ceil(nodes / NODES_IN_A_PROCESS))),
     spreadMs: 1_000,
+    maxJoining: nodes <= LARGE ? nodes : 2,
     settleMs: nodes <= LARGE ? 5_000 : isQuick ? 10_000 : 20_000,
     idleMs: isQuick ? 10_000 : 60_000,
     isIdleOnly: IDLE_ONLY.includes(nodes),
@@ -57,9 +65,10 @@ function planFor(nodes: number, isQuick: boolean): ClusterPlan {
 const SIZES: readonly number[] = [10, 50, 100, 1_000];
 /** Between its neighbours nothing else is to be seen. */
 const IDLE_ONLY: readonly number[] = [50];
+/** A larger cluster starts a few nodes at a time, because its handshakes would overload one machine. */
 const LARGE = 200;
 const NODES_IN_A_PROCESS = 50;
-const MAX_PROCESSES = 8;
+const MAX_PROCESSES = 6;
 const CRASHES = 20;
 const QUICK_CRASHES = 10;
 const MIN_CRASHES = 2;

@@ -5,7 +5,7 @@ export interface Totals {
   readonly datagrams: number;
   /** On the wire: with encryption and the headers of UDP and IPv4. */
   readonly gossipBytes: number;
-  /** On TCP: joins, exchanges of views and reliable pings. */
+  /** All other traffic: joins, exchanges of views and reliable pings. Known only for all processes together. */
   readonly callBytes: number;
   readonly probes: number;
   readonly failedProbes: number;

@@ -17,6 +17,7 @@ describe('figures of a cluster', () => {
     const sizes = [measured(100, { knownMs: 11_000 }), measured(20, { falseFailures: 1 })];
     const texts = (name: string) => cells(name, sizes).map(({ text }) => text);
     assert.deepEqual(texts('... known to all, median'), ['11.00 s', '5.00 s']);
+    assert.deepEqual(texts('... false failures meanwhile'), ['0', '1']);
     assert.deepEqual(texts('false failures (each observer counts)'), ['0', '1']);
   });
 
@@ -83,6 +84,13 @@ describe('arguments', () => {
       readClusterArguments(['--sizes', '10,100'])?.plans.map(({ nodes }) => nodes),
       [10, 100],
     );
+    assert.deepEqual(
+      readClusterArguments(['--thousand'])?.plans.map(({ nodes, processes, maxJoining }) => [
+        nodes,
+        processes * maxJoining,
+      ]),
+      [[1_000, 12]],
+    );
     assert.equal(readClusterArguments(['--help']), undefined);
     for (const wrong of ['2', '2.5', 'many', '100000'])
       assert.throws(
@@ -147,6 +155,7 @@ function measured(nodes: number, options: Measured = {}): MeasuredSize {
     idle: window,
     crashes: { times: [{ suspectedMs: 1_000, knownToAllMs: knownMs }], strain },
     heldBytesPerNode,
+    falseAlarmsAtStart: { failures: falseFailures, suspicions: 0, failed: [] },
     falseAlarms: { failures: falseFailures, suspicions: 0, failed: [] },
   };
   return { result, simulated: undefined };
