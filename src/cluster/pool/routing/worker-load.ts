@@ -99,7 +99,7 @@ export class WorkerLoad {
    */
   callsOf(service: number): number {
     const serviceShare = this.shareOf(service);
-    const otherClientsCalls = this.#mayReportOnlyOwn ? 0 : this.#otherClientsCallsOf(serviceShare);
+    const otherClientsCalls = this.#mayBeIdle ? 0 : this.#otherClientsCallsOf(serviceShare);
     return serviceShare.own + this.#unknownServiceShare.own + otherClientsCalls;
   }
 
@@ -122,6 +122,10 @@ export class WorkerLoad {
    */
   #otherClientsCallsOf({ others }: ServiceShare): number {
     return this.#serviceLoads === undefined ? this.#otherClientsCalls : Math.min(others, this.#otherClientsCalls);
+  }
+
+  get #mayBeIdle(): boolean {
+    return this.own === 0 && this.#mayReportOnlyOwn;
   }
 
   #reportedCallsFor(service: number): number {
@@ -195,7 +199,7 @@ export class WorkerLoad {
       const cost = roundToHalf(
         this.#reportWeight * this.unexplained + this.#estimatedOtherLoad + this.own + this.assigned,
       );
-      worker.callsInFlight = (this.#mayReportOnlyOwn ? 0 : this.#otherClientsCalls) + this.own;
+      worker.callsInFlight = this.#mayBeIdle ? 0 : this.#otherClientsCalls + this.own;
       worker.cost = worker.capacity === Number.POSITIVE_INFINITY ? cost : cost / worker.capacity;
     }
     if (isFull === this.#isFull) return;
