@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { watchCertificateRenewals } from '../../../src/node/certificate-renewal.ts';
 import type { Server } from '../../../src/node/server.ts';
@@ -9,6 +10,11 @@ import type { Identity } from '../../../src/transports/certs/load-identity.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const FIRST: Identity = { cert: 'first', key: 'key', ca: 'ca' };
+
+/** The check of a renewal includes a TLS handshake, which takes real time. */
+async function untilInstalled(used: unknown[]) {
+  for (let attempt = 0; attempt < 2_000 && used.length === 0; attempt++) await sleep(5);
+}
 
 describe('a server whose certificate files are renewed', () => {
   it('uses the new files within a minute, and keeps the previous certificate while they cannot be used', async () => {
@@ -74,8 +80,9 @@ describe('a server whose certificate files are renewed', () => {
     files = await authority.issue({ nodeId: 'a', nowMs: Date.UTC(2020, 0) });
     await network.advance(60_000);
     assert.match(network.logs.join(), /cannot use the certificate files.*is valid only from/);
-    files = own;
+    files = { ...own, ca: authority.cert };
     await network.advance(60_000);
+    await untilInstalled(used);
     assert.deepEqual(used, [own.cert]);
   });
 
@@ -98,6 +105,7 @@ describe('a server whose certificate files are renewed', () => {
     assert.match(network.logs.join(), /cannot use the certificate files.*No authority in ca has issued/);
     files = { ...other, ca: own.ca + other.ca };
     await network.advance(60_000);
+    await untilInstalled(used);
     assert.deepEqual(used, [other.cert]);
   });
 });
