@@ -130,6 +130,12 @@ impl Socket {
         count == RECEIVE_BATCH
     }
 
+    /// Whether a datagram waits to be read. Any error except an empty socket counts as one, because Windows reports an error for a
+    /// datagram that is larger than the buffer.
+    pub fn has_unread(&self) -> bool {
+        !self.io.peek_from(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// Sends one or several datagrams, or queues them if the socket is full. After other errors they are lost, and QUIC sends them again.
     pub fn send(&mut self, transmit: quinn_proto::Transmit, contents: &[u8]) {
         if self.is_full() || self.try_send(&transmit, contents) == Sent::WouldBlock {
