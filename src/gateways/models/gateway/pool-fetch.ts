@@ -10,7 +10,7 @@ import type { SentResponse } from '../../http/send-response.ts';
 import { RequestError } from '../relay/openai-error.ts';
 import { endToEndHeaders } from '../relay/relay-method.ts';
 import { type ModelRouter, REQUEST_ENDED } from './model-router.ts';
-import { type GatewayLog, RequestRecord } from './request-record.ts';
+import { anthropicIdHeader, type GatewayLog, RequestRecord } from './request-record.ts';
 import {
   createRouting,
   ROUTING_OPTIONS,
@@ -149,7 +149,11 @@ class PoolFetch {
     if (failure !== undefined) throw failure;
     const hasBody = method !== 'HEAD' && !BODYLESS_STATUSES.has(result.status);
     const content = await this.#toResponseBody(result, { hasBody, aborted, end: endRequest });
-    return toResponse(content, { ...result, headers: { ...result.headers, 'x-request-id': record.id } });
+    const anthropicId = anthropicIdHeader(record, pathname, request.headers.get('anthropic-version'));
+    return toResponse(content, {
+      ...result,
+      headers: { ...anthropicId, ...result.headers, 'x-request-id': record.id },
+    });
   }
 
   async #toResponseBody(
