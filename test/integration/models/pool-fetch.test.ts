@@ -21,6 +21,11 @@ async function started(t: TestContext) {
 }
 
 describe('the fetch of a pool', { concurrency: 3 }, () => {
+  it("gives Anthropic's clients the request's id", async (t) => {
+    const { headers } = await (await started(t)).fetch('http://any/v1/messages', { method: 'POST', body: 'no JSON' });
+    assert.equal(headers.get('request-id'), headers.get('x-request-id') ?? '');
+  });
+
   it('routes by model and resumes, as a gateway does', async (t) => {
     const { servers, fetch } = await started(t);
     let breaks = 0;

@@ -6,7 +6,7 @@ describe('"Traces" in docs/operating.md', () => {
   const section = sectionOf(readDocument('docs/operating.md'), 'Traces');
 
   test('shows the example', () => {
-    assert.deepEqual(codeBlocks(section, 'ts'), [readDocument('examples/telemetry/telemetry.ts')]);
+    assert.deepEqual(codeBlocks(section, 'js'), [readDocument('examples/telemetry/telemetry.ts')]);
   });
 
   test('shows a trace that a test knows', () => {
