@@ -1,4 +1,3 @@
-// Needs its own process: it changes the working directory.
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
