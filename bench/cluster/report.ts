@@ -39,7 +39,7 @@ export function formatClusterReport({ machine, sizes, figures, isQuick }: Cluste
   );
   return [
     `${machine.cores} cores of ${machine.cpu}, Node ${machine.node}, ${machine.platform}, RpcNet ${machine.rpcnet}.`,
-    'Real nodes on one machine: each a TLS server, a UDP socket and a membership with the profile lan; many in one process, all on the loopback interface.',
+    'Real nodes on one machine: each a server on the default transport, a UDP socket and a membership with the profile lan; many in one process, all on the loopback interface.',
     `Load average of the machine before the run: ${machine.loadBefore.toFixed(2)}.`,
     ...(isQuick ? ['A quick run: few crashes and short windows.'] : []),
     ...(sizes.length === 0 ? [] : ['', formatTable(['figure', ...heads], rows)]),
