@@ -17,7 +17,10 @@ export class LoadFollower {
   #remainingInRound: string[] = [];
   /** The sequence number of the unacknowledged load ping to each member, by node id. */
   readonly #pendingPings = new Map<string, number>();
-  /** The pings that the last tick did not need. The next tick may use them, if several loads expire together. */
+  /**
+   * The pings that the last tick did not need. The next tick may use them, if several loads expire
+   * together.
+   */
   #unusedPings = 0;
 
   constructor(context: SwimContext, gossip: Gossip) {

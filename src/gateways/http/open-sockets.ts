@@ -8,8 +8,9 @@ import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts'
 export const KEEP_ALIVE_MS = 620_000;
 
 /**
- * The open sockets of HTTP servers. Limits how many of them use the long keep-alive timeout, because
- * clients that never close their connections would otherwise hold ten minutes' worth of sockets.
+ * The open sockets of HTTP servers. Limits how many of them use the long keep-alive timeout,
+ * because clients that never close their connections would otherwise hold ten minutes' worth of
+ * sockets.
  *
  * A connection that has been idle only briefly is never closed, because a large pool of clients
  * may be about to use it.

@@ -48,8 +48,8 @@ export class WorkerLoad {
   #peakOwn = 0;
   /**
    * Whether the last report may consist only of calls from this process. A report can arrive after
-   * the responses to the calls that it counts. Those calls would then seem to come from other
-   * clients, and would drive an `affinity` key away from an idle worker.
+   * the responses to the calls that the report counts. The pool would then attribute its own ended
+   * calls to other clients, and would move an `affinity` key away from an idle worker.
    */
   #mayReportOnlyOwn = false;
   #reportedAtMs: number | undefined;
