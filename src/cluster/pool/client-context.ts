@@ -53,8 +53,8 @@ export interface ClusterCall {
    */
   readonly isBroadcast?: boolean | undefined;
   /**
-   * The retry policy that the calls of one resumed stream or model gateway request share. Default:
-   * a new policy.
+   * The retry policy, which the calls of one resumed stream share. A layer with its own retry rules
+   * passes a subclass. Default: a new policy for a single call.
    */
   readonly policy?: RetryPolicy | undefined;
   /**
@@ -63,12 +63,9 @@ export interface ClusterCall {
    * option `prefer`.
    */
   readonly prefer?: (() => readonly NodeIds[]) | undefined;
-  /**
-   * For a request of the model gateway, returns what the request should wait for if no worker is
-   * free.
-   */
+  /** Returns what the call should wait for if no worker is free. Default: `worker`. */
   readonly waitPolicy?: (() => WaitPolicy) | undefined;
-  /** Called when a request of the model gateway starts waiting for a worker. */
+  /** Called when the call starts waiting for a worker. */
   readonly onWait?: (() => void) | undefined;
   /**
    * Returns the upload to send to a second worker if the first worker is gone. Used for an
@@ -76,18 +73,18 @@ export interface ClusterCall {
    */
   readonly secondRequest?: (() => Promise<unknown>) | undefined;
   /**
-   * Opens the stream of each attempt in place of the pool. The model gateway uses this, because
-   * only the gateway can tell from the items whether the worker has failed.
+   * Opens the stream of each attempt in place of the pool. This is for a caller that must
+   * inspect the items to tell whether the worker has failed.
    */
   readonly open?: ((target: WorkerTarget) => AsyncIterableIterator<unknown>) | undefined;
 }
 
 /**
- * What a request of the model gateway waits for after some workers have refused it as incompatible.
+ * What a call waits for after some workers have refused it as incompatible.
  *
- * - `worker`: the request waits like a new call, even for a worker that is not ready yet.
- * - `slot`: the request waits only for a free slot at a worker that is ready.
- * - `nothing`: the request fails with `NOT_FOUND` unless a worker is free now.
+ * - `worker`: the call waits like a new call, even for a worker that is not ready yet.
+ * - `slot`: the call waits only for a free slot at a worker that is ready.
+ * - `nothing`: the call fails with `NOT_FOUND` unless a worker is free now.
  */
 export type WaitPolicy = 'worker' | 'slot' | 'nothing';
 

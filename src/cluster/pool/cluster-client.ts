@@ -298,8 +298,8 @@ export class ClusterClient {
   }
 
   /**
-   * Makes a streaming call for the model gateway. The gateway opens each attempt itself through
-   * `call.open`, and may pass a retry policy that it has used for earlier calls. @internal
+   * Makes a streaming call for a caller that opens each attempt itself through `call.open`. The
+   * caller may pass its own retry policy, and may share that policy among several calls. @internal
    */
   relay<T>(
     call: ClusterCall & { readonly open: (target: WorkerTarget) => AsyncIterableIterator<T> },
