@@ -172,7 +172,15 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
     const remainingMs =
       stallMs > 0 && this.#isReading ? this.#lastProgressAt + stallMs - clock.now() : TICK_INTERVAL_MS;
     const progress = this.#reader?.progress;
-    this.#timer = clock.schedule(Math.max(1, Math.min(remainingMs, TICK_INTERVAL_MS)), () => this.#onTick(progress));
+    const [startedAt, delayMs] = [clock.now(), Math.max(1, Math.min(remainingMs, TICK_INTERVAL_MS))];
+    this.#timer = clock.schedule(delayMs, () => {
+      // A very late timer means that the gateway's own process was blocked. The server's events may
+      // then still be waiting in a socket, so this interval does not count against the server.
+      const elapsedMs = clock.now() - startedAt;
+      if (elapsedMs > delayMs + BLOCKED_AFTER_MS)
+        this.#lastProgressAt = Math.min(clock.now(), this.#lastProgressAt + elapsedMs);
+      this.#onTick(progress);
+    });
   }
 
   #onTick(progressBefore: number | undefined): void {
@@ -215,3 +223,5 @@ function asServerError(error: RpcError): RpcError {
  * comment this often.
  */
 const TICK_INTERVAL_MS = 1_000;
+/** If the timer is later than this, the gateway's event loop counts as having been blocked. */
+const BLOCKED_AFTER_MS = 500;
