@@ -4,16 +4,17 @@ import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulati
 import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';
 import { simulate } from './seeds.ts';
 
-/** Which of the three ways back together are open; gossip to failed nodes, which would be a fourth, is always closed here. */
+/** Which of the four ways back together are open. */
 interface Ways {
   readonly reconnect?: boolean;
   readonly seeds?: boolean;
   readonly youAre?: boolean;
+  readonly gossipToFailed?: boolean;
 }
 
 const OTHERS = ['node-1', 'node-2', 'node-3', 'node-5', 'node-6', 'node-7'];
 
-simulate('with all three ways closed a partition lasts after the network is whole again', 2, (seed) => {
+simulate('with all four ways closed a partition lasts after the network is whole again', 2, (seed) => {
   const { simulation, groupA, groupB, dropped } = apart(seed, {});
   simulation.network.heal();
   simulation.run(300_000);
@@ -26,6 +27,21 @@ simulate('trying failed nodes again heals a partition, alone', 5, (seed) => {
   const { simulation } = apart(seed, { reconnect: true });
   simulation.network.heal();
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 180_000, everyMs: 100, what: 'one view' });
+});
+
+simulate('a short partition heals well before the usual 30 s between attempts to reconnect', 5, (seed) => {
+  const { simulation } = apart(seed, { reconnect: true, youAre: true }, 'briefly');
+  simulation.network.heal();
+  simulation.runUntil(() => simulation.isConverged(), { withinMs: 15_000, everyMs: 100, what: 'one view' });
+});
+
+simulate('gossip to recently failed nodes heals a short partition, alone', 5, (seed) => {
+  const { simulation } = apart(seed, { gossipToFailed: true, youAre: true }, 'briefly');
+  simulation.run(5000);
+  simulation.network.heal();
+  // The new node's announcement is the update that gossip carries to the other side.
+  simulation.addNode('node-8');
+  simulation.runUntil(() => simulation.isConverged(), { withinMs: 15_000, everyMs: 100, what: 'one view' });
 });
 
 simulate('joining the seeds again heals a partition, alone', 5, (seed) => {
@@ -54,12 +70,16 @@ simulate('without that answer, and with the other ways closed, it stays dead to 
 function apart(
   seed: number,
   ways: Ways,
+  duration: 'briefly' | 'for90s' = 'for90s',
 ): { simulation: ClusterSimulation; groupA: string[]; groupB: string[]; dropped: () => number } {
   const { simulation, dropped } = formed(seed, ways);
   const ids = simulation.running().map((node) => node.nodeId);
   const [groupA, groupB] = [ids.slice(0, 4), ids.slice(4)];
   simulation.network.partition(groupA, groupB);
-  simulation.run(90_000);
+  const hasFailed = (a: string, b: string): boolean => simulation.seenBy(a, b) === 'failed';
+  const isApart = (): boolean => groupA.every((a) => groupB.every((b) => hasFailed(a, b) && hasFailed(b, a)));
+  if (duration === 'briefly') simulation.runUntil(isApart, { withinMs: 60_000, everyMs: 100, what: 'two views' });
+  else simulation.run(90_000);
   for (const a of groupA)
     for (const b of groupB) assert.deepEqual([simulation.seenBy(a, b), simulation.seenBy(b, a)], ['failed', 'failed']);
   return { simulation, groupA, groupB, dropped };
@@ -80,7 +100,7 @@ function zombie(seed: number, ways: Ways): ClusterSimulation {
 
 function formed(seed: number, ways: Ways): { simulation: ClusterSimulation; dropped: () => number } {
   const settings = {
-    gossipToFailedMs: 0,
+    ...(ways.gossipToFailed ? {} : { gossipToFailedMs: 0 }),
     ...(ways.reconnect ? {} : { reconnectIntervalMs: 0 }),
     ...(ways.seeds ? {} : { seedRejoinIntervalMs: 0 }),
     // A zombie's own exchange of views would be one more way.
