@@ -161,6 +161,21 @@ describe('a worker', () => {
     assert.deepEqual([owner, rooms.toldStale], [frozen, [frozen]]);
   });
 
+  it('that shuts down while it is cut off gets isStale, because it may have been replaced', async () => {
+    const rooms = await RoomsCluster.start('abc', { saveMs: 5 });
+    await rooms.run(rooms.writeAll());
+    rooms.cut(['a']);
+    await rooms.network.advance(3_500);
+    const node = rooms.nodes.get('a');
+    let toldBeforeOnClose = [];
+    node.server.onClose(() => {
+      toldBeforeOnClose = [...rooms.toldStale];
+    });
+    assert.deepEqual(rooms.toldStale, []);
+    await rooms.run(rooms.stop('a', { graceMs: 200 }));
+    assert.deepEqual(toldBeforeOnClose, ['a']);
+  });
+
   it('goes on serving its keys when one other dies', async () => {
     const rooms = await RoomsCluster.start('abc');
     const key = rooms.keys[(await rooms.run(rooms.writeAll())).indexOf('a')];
