@@ -21,6 +21,22 @@ async function start(workers = {}) {
   return { mesh, front, pay: front.client(Pay), mail: front.client(Mail) };
 }
 
+describe('a worker that fails every call at once, with a code that blames the call,', () => {
+  // Each of many callers has few calls in flight, so its own calls say little about a worker's load.
+  it('gets no more than its share from 16 callers', async () => {
+    const Jobs = serviceOf('Jobs');
+    const mesh = new Mesh();
+    const clients = [(await mesh.node('seed')).client(Jobs)];
+    const refuse = () => Promise.reject(new RpcError('PERMISSION_DENIED', 'The token of this worker has expired'));
+    for (const nodeId of 'abcd') await mesh.worker(nodeId, mesh.serve(Jobs, nodeId === 'a' ? { run: refuse } : {}));
+    while (clients.length < 16) clients.push((await mesh.node(`caller-${clients.length}`)).client(Jobs));
+    const call = () => clients[Math.floor(clients.length * mesh.random.next())].run(400);
+    const [outcomes] = await mesh.offer(25_000, [80, call]);
+    const settled = outcomes.filter(({ at }) => at > 10_000);
+    assert.ok(failures(settled) < 0.3 * settled.length, `${failures(settled)} of ${settled.length} calls failed`);
+  });
+});
+
 describe('at twice the capacity', () => {
   const MANY_CALLERS = 'the same, with 20 callers';
 
