@@ -48,7 +48,7 @@ describe('the listener of a gateway, at a server of node:http2', () => {
     assert.equal((await call.toArray()).join('').match(/"done"/g)?.length, 10_000);
   });
 
-  it('serves more large bodies of one connection than fit into maxBufferedBytes', { timeout: 20_000 }, async (test) => {
+  it('serves more large bodies of one connection than fit into maxBufferedBytes', async (test) => {
     const { client } = await start(test, {}, { maxBufferedBytes: 2 ** 26 });
     const body = Buffer.from(JSON.stringify({ taskId: 'a', data: '' }).padEnd(3_000_000));
     const post = async (): Promise<number> => {
@@ -101,10 +101,14 @@ describe('the listener of a gateway, at a server of node:http2', () => {
     );
   });
 
-  it('runs hundreds of long calls of one connection at once', { timeout: 20_000 }, async (test) => {
+  it('runs hundreds of long calls of one connection at once', async (test) => {
     const { client, calls } = await start(test);
-    for (let i = 0; i < 300; i++) get(client, '/run?taskId=hang&data=');
-    while (calls.count < 300) await once(calls, 'call');
+    const requests = Array.from({ length: 300 }, () => get(client, '/run?taskId=hang&data=').resume());
+    const firstEnd = new Promise((resolve) => {
+      for (const request of requests) request.once('close', () => resolve('a request has ended'));
+    });
+    const allRunning = new Promise((resolve) => calls.on('call', () => calls.count === 300 && resolve('all run')));
+    assert.equal(await Promise.race([allRunning, firstEnd]), 'all run');
   });
 
   it('makes no call for a client that left while a middleware waited', { timeout: 20_000 }, async (test) => {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { EventEmitter, once } from 'node:events';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
@@ -126,39 +127,6 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     );
   });
 
-  it('continues a stream whose server dies, stalls or just ends, and says so when it cannot', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway({ resume: true, stallMs: 1_500 });
-    await pool.gateway();
-    const servers = [await pool.server('a'), await pool.server('b')];
-    const breakAt = (at: number, how: 'destroy' | 'end' | 'stall', count = 1) => {
-      let left = count;
-      for (const server of servers)
-        server.onEvent = (index, response) =>
-          index === at && left-- > 0 && (how === 'stall' ? new Promise(() => undefined) : response[how]());
-    };
-    for (const how of ['destroy', 'end', 'stall'] as const) {
-      breakAt(4, how);
-      const { text, usage, isDone } = await events(pool.chat(STREAM));
-      assert.deepEqual(
-        [text, usage.prompt_tokens, usage.completion_tokens, isDone],
-        [ANSWER, PROMPT_TOKENS, TOKENS.length, true],
-        how,
-      );
-    }
-    breakAt(1, 'destroy');
-    assert.equal((await events(pool.chat(STREAM, { gateway: 1 }))).text, ANSWER);
-    for (const [request, gateway, count, reason] of [
-      [{}, 1, 1, /without --resume/],
-      [{ n: 2 }, 0, 1, /n is above 1/],
-      [{}, 0, 9, /too many servers/],
-    ] as const) {
-      breakAt(2, 'destroy', count);
-      const { error, isDone } = await events(pool.chat({ ...STREAM, ...request }, { gateway }));
-      assert.deepEqual([reason.test(error.message), isDone], [true, false], error.message);
-    }
-  });
-
   it('loses no request when three of four servers stop', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway({ resume: true });
@@ -172,21 +140,6 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
         if (++done === 30) for (const server of servers.slice(1)) server.kill();
       }
     });
-  });
-
-  it('loses none when their workers stop too, however many requests they have and may wait', async (t) => {
-    const pool = new ModelPool(t);
-    await pool.gateway({ resume: true, workers: { maxWaitingCalls: 0 } });
-    const servers = await times(4, (i) => pool.server(`s${i}`, { capacity: 50 }));
-    const [last, ...others] = servers as [(typeof servers)[0], ...typeof servers];
-    const stopped = new Deferred<void>();
-    for (const server of others) server.override = () => undefined;
-    last.override = (response) => stopped.promise.then(() => response.end('{"id":"s0"}'));
-    const responses = times(200, (i) => json(pool.chat({ messages: [{ role: 'user', content: `${i}` }] })));
-    await until(() => servers.every(({ requests }) => requests.length === 50));
-    await Promise.all(others.map(({ node }) => node.close({ graceMs: 0 })));
-    stopped.resolve();
-    assert.deepEqual(new Set((await responses).map(({ id, error }) => id ?? error.message)), new Set(['s0']));
   });
 
   it('gives a request that breaks servers to three of them', async (t) => {
@@ -245,5 +198,71 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     good.override = (response) => response.destroy();
     assert.match(await errorOf(pool.post('/predict', 1)), /^502/);
     assert.equal(good.requests.length, 7);
+  });
+});
+
+// On a slow machine, other tests would block this process for long enough to look like failures of
+// servers. So these tests run one at a time, and with the patient failure detection of `lan`.
+describe('a gateway whose exposed servers fail', () => {
+  it('continues a stream whose server dies, stalls or just ends, and says so when it cannot', async (t) => {
+    const pool = new ModelPool(t, 'exposed', 'lan');
+    await pool.gateway({ resume: true });
+    await pool.gateway();
+    await pool.gateway({ resume: true, stallMs: 1_500 });
+    const servers = [await pool.server('a'), await pool.server('b')];
+    const breakAt = (at: number, how: 'destroy' | 'end' | 'stall', count = 1) => {
+      let left = count;
+      for (const server of servers)
+        server.onEvent = (index, response) =>
+          index === at && left-- > 0 && (how === 'stall' ? new Promise(() => undefined) : response[how]());
+    };
+    for (const how of ['destroy', 'end', 'stall'] as const) {
+      breakAt(4, how);
+      const { text, usage, isDone, error } = await events(pool.chat(STREAM, { gateway: how === 'stall' ? 2 : 0 }));
+      assert.equal(error?.message, undefined, how);
+      assert.deepEqual(
+        [text, usage.prompt_tokens, usage.completion_tokens, isDone],
+        [ANSWER, PROMPT_TOKENS, TOKENS.length, true],
+        how,
+      );
+    }
+    breakAt(1, 'destroy');
+    assert.equal((await events(pool.chat(STREAM, { gateway: 1 }))).text, ANSWER);
+    for (const [request, gateway, count, reason] of [
+      [{}, 1, 1, /without --resume/],
+      [{ n: 2 }, 0, 1, /n is above 1/],
+      [{}, 0, 9, /too many servers/],
+    ] as const) {
+      breakAt(2, 'destroy', count);
+      const { error, isDone } = await events(pool.chat({ ...STREAM, ...request }, { gateway }));
+      assert.deepEqual([reason.test(error.message), isDone], [true, false], error.message);
+    }
+  });
+
+  it('loses none when their workers stop too, however many requests they have and may wait', async (t) => {
+    const pool = new ModelPool(t, 'exposed', 'lan');
+    await pool.gateway({ resume: true, workers: { maxWaitingCalls: 0 } });
+    const servers = await times(4, (i) => pool.server(`s${i}`, { capacity: 50 }));
+    const [last, ...others] = servers as [(typeof servers)[0], ...typeof servers];
+    const stopped = new Deferred<void>();
+    for (const server of others) server.override = () => undefined;
+    last.override = (response) => stopped.promise.then(() => response.end('{"id":"s0"}'));
+    const arrivals = new EventEmitter();
+    for (const server of servers) server.onRequest = () => arrivals.emit('request');
+    const responses = [];
+    for (let i = 0; i < 200; i++) {
+      responses.push(json(pool.chat({ messages: [{ role: 'user', content: `${i}` }] })));
+      assert.deepEqual(await Promise.race([once(arrivals, 'request'), responses[i]]), []);
+    }
+    assert.deepEqual(
+      servers.map(({ requests }) => requests.length),
+      [50, 50, 50, 50],
+    );
+    await Promise.all(others.map(({ node }) => node.close({ graceMs: 0 })));
+    stopped.resolve();
+    assert.deepEqual(
+      new Set((await Promise.all(responses)).map(({ id, error }) => id ?? error.message)),
+      new Set(['s0']),
+    );
   });
 });

@@ -27,8 +27,10 @@ export class ModelPool {
   readonly gateways: ModelGateway[] = [];
   readonly #t: TestContext;
   readonly #kind: ServerKind;
+  readonly #profile: 'local' | 'lan';
 
-  constructor(t: TestContext, kind: ServerKind = 'exposed') {
+  constructor(t: TestContext, kind: ServerKind = 'exposed', profile: 'local' | 'lan' = 'local') {
+    this.#profile = profile;
     this.#t = t;
     this.#kind = kind;
   }
@@ -38,7 +40,7 @@ export class ModelPool {
     const note = (message: string, fields?: object) => void this.log.push(`${message} ${JSON.stringify(fields)}`);
     const seeds = this.gateways.slice(0, 1).map(({ node }) => node.server.address as string);
     const server = { logger: { debug: note, info: note, warn: note, error: note } };
-    return { identity: { ...nodeIdentity, ca: ca.cert }, seeds, closeOnSignal: false, profile: 'local', server };
+    return { identity: { ...nodeIdentity, ca: ca.cert }, seeds, closeOnSignal: false, profile: this.#profile, server };
   }
 
   async gateway(options: GatewayOptions = {}): Promise<ModelGateway> {
@@ -102,6 +104,6 @@ export async function errorOf(response: Response | Promise<Response>): Promise<s
 }
 
 export async function until(condition: () => unknown): Promise<void> {
-  for (const end = Date.now() + 20_000; !(await condition()); await sleep(10))
+  for (const end = Date.now() + 90_000; !(await condition()); await sleep(10))
     if (Date.now() > end) throw new Error(`Never: ${condition}`);
 }
