@@ -51,7 +51,7 @@ async function runCerts(options: CertsOptions): Promise<void> {
   for (const path of files) console.log(`wrote ${path}`);
   if (node !== undefined || client !== undefined) return;
   console.log(
-    `Next: give ${join(out, 'test_cert.pem')} and ${join(out, 'test_key.pem')} to servers and ${join(out, 'ca_cert.pem')} to clients as ca.`,
+    `Next: give ${join(out, 'test_cert.pem')} and ${join(out, 'test_key.pem')} to servers and ${join(out, 'ca_cert.pem')} to clients as ca. In a cluster, workers and callers need all three files.`,
   );
 }
 

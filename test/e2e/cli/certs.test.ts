@@ -47,7 +47,7 @@ describe('rpcnet certs', () => {
     assert.deepEqual([code, stderr], [0, '']);
     assert.deepEqual(stdout.trimEnd().split('\n'), [
       ...FILES.map((name) => `wrote ${join('fresh/deep', name)}`),
-      'Next: give fresh/deep/test_cert.pem and fresh/deep/test_key.pem to servers and fresh/deep/ca_cert.pem to clients as ca.',
+      'Next: give fresh/deep/test_cert.pem and fresh/deep/test_key.pem to servers and fresh/deep/ca_cert.pem to clients as ca. In a cluster, workers and callers need all three files.',
     ]);
     assert.deepEqual((await readdir(join(folder, 'fresh/deep'))).sort(), FILES);
     const [certPath, keyPath, caPath] = ['test_cert.pem', 'test_key.pem', 'ca_cert.pem'].map((name) =>
