@@ -10,10 +10,10 @@ const document = readDocument('docs/membership.md');
 const details = readDocument('docs/internals/membership.md');
 
 describe('docs/membership.md', () => {
-  test('lists the options of joinCluster, then from nodeId on those of enableCluster', () => {
+  test('lists the options of joinCluster, and in a second table those of enableCluster', () => {
     const [, ...rows] = tableRows(sectionOf(document, 'Options'));
     const names = rows.map(([name = '']) => name.replaceAll('`', ''));
-    const shared = names.splice(names.indexOf('nodeId'));
+    const [, ...shared] = names.splice(names.indexOf('option'));
     assert.deepEqual(names, Object.keys(OWN_OPTIONS));
     assert.deepEqual(shared.sort(), Object.keys(CLUSTER_OPTIONS).sort());
   });
