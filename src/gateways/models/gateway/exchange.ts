@@ -60,6 +60,7 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
   #timer: ScheduledTask | undefined;
   #lastProgress = -1;
   #lastProgressAt = 0;
+  #isLastIntervalIgnored = false;
 
   constructor(parts: AsyncIterator<ResponsePart>, settings: ExchangeSettings) {
     this.#responseParts = parts;
@@ -175,10 +176,11 @@ export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
     const [startedAt, delayMs] = [clock.now(), Math.max(1, Math.min(remainingMs, TICK_INTERVAL_MS))];
     this.#timer = clock.schedule(delayMs, () => {
       // A very late timer means that the gateway's own process was blocked. The server's events may
-      // then still be waiting in a socket, so this interval does not count against the server.
+      // then still be waiting in a socket, so this interval does not count against the server. The
+      // next interval always counts, or a gateway that stays overloaded would never see a stall.
       const elapsedMs = clock.now() - startedAt;
-      if (elapsedMs > delayMs + BLOCKED_AFTER_MS)
-        this.#lastProgressAt = Math.min(clock.now(), this.#lastProgressAt + elapsedMs);
+      this.#isLastIntervalIgnored = !this.#isLastIntervalIgnored && elapsedMs > delayMs + BLOCKED_AFTER_MS;
+      if (this.#isLastIntervalIgnored) this.#lastProgressAt = Math.min(clock.now(), this.#lastProgressAt + elapsedMs);
       this.#onTick(progress);
     });
   }

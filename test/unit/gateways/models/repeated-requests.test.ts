@@ -115,6 +115,24 @@ describe('a streamed chat', () => {
   });
 });
 
+describe('a gateway that is blocked again and again', () => {
+  it('still notices that a server has stalled', async () => {
+    const models = await VirtualModels.start(['a'], { stallMs: 5_000 });
+    const { network } = models;
+    models.onNextRequest(async function* () {
+      yield* models.streaming(10, chatEvents({}, 'a').slice(0, 3))();
+      yield* hanging();
+    });
+    for (let atMs = 100; atMs < 60_000; atMs += 1_700) {
+      network.clock.schedule(atMs, () => network.freeze('seed'));
+      network.clock.schedule(atMs + 1_650, () => network.thaw('seed'));
+    }
+    const startedAt = network.clock.now();
+    assert.match((await models.streamChat()).error.message, /sent nothing for 5 s/);
+    assert.ok(network.clock.now() - startedAt < 15_000);
+  });
+});
+
 describe('a stream at a server that has closed its port', () => {
   it('continues there while no other server is ready', async () => {
     const models = await VirtualModels.start(['a']);
