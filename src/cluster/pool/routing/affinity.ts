@@ -13,8 +13,8 @@ export type Affinity =
   | {
       readonly prefixOf: string;
       /**
-       * A prompt that is already hashed, used instead of `prefixOf`. The model gateway sets it,
-       * because the gateway knows where each message of the prompt ends. @internal
+       * A prompt that is already hashed, used instead of `prefixOf`. This is for a caller that
+       * knows where each message of the prompt ends. @internal
        */
       readonly prompt?: Prompt;
     };
