@@ -383,7 +383,9 @@ const ROUND_TRIPS_PER_TIMEOUT = 4;
 
 /**
  * Determines the order of probes by a shuffled round robin. Every member is probed once in each
- * round, so a failure is detected in bounded time (SWIM, section 4.3).
+ * round, so a failure is detected in bounded time (SWIM, section 4.3). A round does not begin with
+ * the member that was probed last, unless there is no other member. In a cluster of three, each
+ * peer is therefore probed in every second period, and never only in the third.
  */
 export class ProbeList {
   readonly #table: MemberTable;
@@ -391,6 +393,7 @@ export class ProbeList {
   #roundNodeIds: string[] = [];
   readonly #idsInRound = new Set<string>();
   #nextIndex = 0;
+  #lastProbedId: string | undefined;
 
   constructor(table: MemberTable, random: Random) {
     this.#table = table;
@@ -428,7 +431,9 @@ export class ProbeList {
   #nextInRound(): Member | undefined {
     while (this.#nextIndex < this.#roundNodeIds.length) {
       const member = this.#table.get(this.#roundNodeIds[this.#nextIndex++] as string);
-      if (member !== undefined && isActive(member.state)) return member;
+      if (member === undefined || !isActive(member.state)) continue;
+      this.#lastProbedId = member.nodeId;
+      return member;
     }
     return undefined;
   }
@@ -438,6 +443,12 @@ export class ProbeList {
     this.#nextIndex = 0;
     this.#idsInRound.clear();
     for (const nodeId of this.#roundNodeIds) this.#idsInRound.add(nodeId);
+    const firstNodeId = this.#roundNodeIds[0];
+    if (firstNodeId !== undefined && firstNodeId === this.#lastProbedId && this.#roundNodeIds.length > 1) {
+      const swapIndex = 1 + randomInteger(this.#random, this.#roundNodeIds.length - 1);
+      this.#roundNodeIds[0] = this.#roundNodeIds[swapIndex] as string;
+      this.#roundNodeIds[swapIndex] = firstNodeId;
+    }
   }
 }
 

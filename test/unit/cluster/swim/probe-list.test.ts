@@ -14,6 +14,13 @@ test('every member is probed once in each round', () => {
   }
 });
 
+test('in a cluster of three, a crashed peer is probed within two periods', () => {
+  const { list } = listOf(2);
+  const names = Array.from({ length: 100 }, () => list.next()?.nodeId);
+  for (let crashedAt = 0; crashedAt < 99; crashedAt++)
+    assert.ok(names.slice(crashedAt, crashedAt + 2).includes('node-0'), `after a crash in period ${crashedAt}`);
+});
+
 test('a member that goes and comes back again and again is not probed twice in the round', () => {
   const { list } = listOf(20);
   const seen: (string | undefined)[] = [];
