@@ -39,8 +39,11 @@ simulate('gossip to recently failed nodes heals a short partition, alone', 5, (s
   const { simulation } = apart(seed, { gossipToFailed: true, youAre: true }, 'briefly');
   simulation.run(5000);
   simulation.network.heal();
-  // The new node's announcement is the update that gossip carries to the other side.
-  simulation.addNode('node-8');
+  // Nodes gossip only while they have updates.
+  for (let second = 0; second < 5; second++) {
+    simulation.node('node-1').setTags({ loadedModels: String(second) });
+    simulation.run(1000);
+  }
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 15_000, everyMs: 100, what: 'one view' });
 });
 

@@ -122,11 +122,14 @@ for (const kind of ['joinCluster', 'createPool'])
   describe(`${kind} with certificates from a company's issuer`, { concurrency: 6 }, () => {
     it('renews the files that loadIdentity has read, and refuses each renewal that peers would refuse', async (t) => {
       const { caller, files } = await startWithFiles(t, kind);
+      // A check that is under way during a write can read the old certificate and the new key. The
+      // caller warns of that too, and must then find the real cause in its next check.
+      const refusals = () => caller.warnings().filter((line) => !line.includes('does not belong to the certificate'));
       for (const [what, cause, create] of [...BAD_RENEWALS, ...(kind === 'joinCluster' ? BAD_RENEWALS_OF_NODES : [])]) {
-        const warningCount = caller.warnings().length;
+        const warningCount = refusals().length;
         files.write(await create());
-        while (caller.warnings().length === warningCount && !t.signal.aborted) await caller.skipMinute();
-        assert.match(caller.warnings().at(-1), cause, what);
+        while (refusals().length === warningCount && !t.signal.aborted) await caller.skipMinute();
+        assert.match(refusals().at(-1), cause, what);
       }
       assert.equal(await caller.presentedName(), 'first');
       files.write(await below());
