@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
@@ -38,7 +38,11 @@ function certificateFiles(t, identity) {
     caPath: join(folder, 'bundle.pem'),
   };
   const write = (files) => {
-    for (const part of ['cert', 'key', 'ca']) writeFileSync(paths[`${part}Path`], files[part]);
+    // Each file is replaced by a rename, because a check that is under way could read half a chain.
+    for (const part of ['cert', 'key', 'ca']) {
+      writeFileSync(join(folder, 'next'), files[part]);
+      renameSync(join(folder, 'next'), paths[`${part}Path`]);
+    }
   };
   write(identity);
   return { folder, paths, write };
