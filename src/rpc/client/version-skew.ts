@@ -2,10 +2,12 @@
 // invalid, or it may come from a newer service definition than the worker's. If the caller's own
 // definition accepts the request, another worker may be able to decode it, so the call may be
 // retried there.
+import Module from 'node:module';
 import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { ByteReader } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { OWN_FILE_PATH } from '../../base/util/own-file.ts';
 import { waitFor } from '../../base/util/wait.ts';
 import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';
@@ -89,9 +91,10 @@ function withHandledPromises<T>(start: () => T): T {
   // Bun has no promise hooks.
   if (process.versions.bun !== undefined) return start();
   const createdPromises: Promise<unknown>[] = [];
-  const stopPromiseHook = process
-    .getBuiltinModule('node:v8')
-    .promiseHooks.onInit((promise) => void createdPromises.push(promise));
+  // The module is loaded only here, because few processes need it. Node.js 22.0 to 22.2 lack
+  // `process.getBuiltinModule`.
+  const { promiseHooks } = Module.createRequire(OWN_FILE_PATH)('node:v8') as typeof import('node:v8');
+  const stopPromiseHook = promiseHooks.onInit((promise) => void createdPromises.push(promise));
   try {
     return start();
   } finally {
