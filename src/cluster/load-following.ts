@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import { invalidArgument } from '../base/errors/expect.ts';
 import type { ScheduledTask } from '../base/interfaces/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
@@ -12,8 +13,8 @@ import { MAX_FOLLOWED_NODES } from './swim/load-follower.ts';
 export class LoadFollowing {
   readonly #runtime: Runtime;
   readonly #followNodes: (nodeIds: readonly string[]) => void;
-  readonly #listeners = new Set<(report: LoadReport) => void>();
-  readonly #balancers = new Set<LoadBalancer>();
+  readonly #listeners = new Map<(report: LoadReport) => void, AsyncResource>();
+  readonly #balancers = new Map<LoadBalancer, AsyncResource>();
   /**
    * A random fraction that selects which nodes to follow when the balancers want more than the
    * limit. It differs between processes, so that they do not all follow the same nodes.
@@ -39,7 +40,7 @@ export class LoadFollowing {
   listen(listener: (report: LoadReport) => void): () => void {
     if (typeof listener !== 'function')
       throw invalidArgument('listener', 'a function that takes the load of a node', listener);
-    this.#listeners.add(listener);
+    this.#listeners.set(listener, new AsyncResource('RpcListener'));
     return () => {
       this.#listeners.delete(listener);
     };
@@ -49,7 +50,7 @@ export class LoadFollowing {
   add(balancer: LoadBalancer): () => void {
     if (typeof balancer?.wantedLoads !== 'function')
       throw invalidArgument('balancer', 'an object with a function wantedLoads(now) that returns node ids', balancer);
-    this.#balancers.add(balancer);
+    this.#balancers.set(balancer, new AsyncResource('RpcListener'));
     this.#scheduleNextPoll();
     return () => {
       this.#balancers.delete(balancer);
@@ -57,7 +58,8 @@ export class LoadFollowing {
   }
 
   publish(report: LoadReport): void {
-    for (const listener of this.#listeners) callListener(this.#runtime.logger, 'load', () => listener(report));
+    for (const [listener, asyncScope] of this.#listeners)
+      callListener(this.#runtime.logger, 'load', () => asyncScope.runInAsyncScope(listener, undefined, report));
   }
 
   /** Stops the timer, and drops all balancers and listeners. Idempotent. */
@@ -76,9 +78,10 @@ export class LoadFollowing {
   #askBalancers(): void {
     const { clock, logger } = this.#runtime;
     const wantedNodeIds = new Set<string>();
-    for (const balancer of this.#balancers)
+    for (const [balancer, asyncScope] of this.#balancers)
       callListener(logger, 'load', () => {
-        for (const nodeId of balancer.wantedLoads(clock.now())) wantedNodeIds.add(nodeId);
+        for (const nodeId of asyncScope.runInAsyncScope(balancer.wantedLoads, balancer, clock.now()))
+          wantedNodeIds.add(nodeId);
       });
     // When no load is wanted any more, pass the empty list on once, to stop following the nodes.
     if (wantedNodeIds.size > 0 || this.#isFollowing) this.#followNodes(this.#limitNodeIds([...wantedNodeIds]));

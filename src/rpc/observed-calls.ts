@@ -1,5 +1,7 @@
+import { AsyncResource } from 'node:async_hooks';
 import type { RpcError } from '../base/errors/rpc-error.ts';
 import type { Clock, LogFields, Logger } from '../base/interfaces/environment.ts';
+import { callLoggerOf } from './application-logger.ts';
 import type { CallOptions } from './channel.ts';
 import { UnaryCall } from './client/outgoing-call.ts';
 import { StreamingCall } from './client/streaming-call.ts';
@@ -52,12 +54,15 @@ export class CallObservation {
   readonly #observer: CallObserver;
   readonly #logFields: LogFields | undefined;
   readonly #startedAt: number;
+  /** The caller's async context. Set if the call is logged. */
+  readonly #asyncScope: AsyncResource | undefined;
   #isEnded = false;
 
   /** `fields` are logged with the outcome. */
   constructor(observer: CallObserver, fields: LogFields | undefined) {
     this.#observer = observer;
     this.#logFields = fields;
+    this.#asyncScope = observer.logger && new AsyncResource('RpcLogger');
     this.#startedAt = observer.clock.now();
     observer.meter?.begin();
   }
@@ -72,8 +77,14 @@ export class CallObservation {
     const { clock, meter, logger } = this.#observer;
     const durationMs = (endedAt ?? clock.now()) - this.#startedAt;
     meter?.end(durationMs, error);
-    logger?.debug('call ended', { ...this.#logFields, ...fields, ...outcomeFields(durationMs, error) });
+    if (logger === undefined) return;
+    const allFields = { ...this.#logFields, ...fields, ...outcomeFields(durationMs, error) };
+    this.#asyncScope?.runInAsyncScope(logCall, undefined, logger, 'call ended', allFields);
   }
+}
+
+function logCall(logger: Logger, message: string, fields: LogFields): void {
+  callLoggerOf(logger).debug(message, fields);
 }
 
 function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): Pick<TappedCall, 'ms' | 'code'> {
@@ -157,6 +168,10 @@ export class ObservedHandlerCall extends HandlerCall {
     this.#arrivedAt = incoming.owner.connection.liveness.lastInputAt;
   }
 
+  protected override get logsOutcome(): boolean {
+    return this.#observer.logger !== undefined;
+  }
+
   override onRequest(bytes: Buffer, start: number, end: number): void {
     this.#beginObservation();
     super.onRequest(bytes, start, end);
@@ -187,7 +202,9 @@ export class ObservedHandlerCall extends HandlerCall {
     if (logger === undefined && !tap?.isOn) return;
     const servedCall = { method: this.method.name, from: this.peer.address, ...outcomeFields(durationMs, outcome) };
     tap?.record({ atMs: clock.wallNow(), ...servedCall });
-    logger?.debug('call served', { ...servedCall, trace_id: traceIdOf(this.metadata) });
+    if (logger === undefined) return;
+    const fields = { ...servedCall, trace_id: traceIdOf(this.metadata) };
+    this.asyncScope.runInAsyncScope(logCall, undefined, logger, 'call served', fields);
   }
 
   #beginObservation(): void {

@@ -1,6 +1,7 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { asTaken } from './client/outgoing-call.ts';
 import type { InterceptedCall, Interceptor } from './interceptors.ts';
+import { BoundIterator } from './streams/bound-iterator.ts';
 import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteration.ts';
 import type { AnyMethod } from './wire/method.ts';
 
@@ -53,13 +54,15 @@ async function mapFailures({ method }: InterceptedCall, run: () => Promise<unkno
 /**
  * Wraps a stream, and passes an error of the stream through the functions in `maps`. Each further
  * interceptor adds a function to the same wrapper, so a stream is wrapped only once.
+ *
+ * The stream may be an interceptor's generator, so it is read in that interceptor's async context.
  */
 class MappedErrors<T> implements AsyncIterableIterator<T> {
   readonly maps: MapError[] = [];
-  readonly #items: AsyncIterator<T> | Iterator<T>;
+  readonly #items: BoundIterator<T>;
 
   constructor(items: AsyncIterable<T>) {
-    this.#items = iteratorOf(items);
+    this.#items = new BoundIterator(iteratorOf(items));
   }
 
   async next(): Promise<IteratorResult<T>> {
@@ -71,7 +74,7 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
   }
 
   async return(): Promise<IteratorResult<T>> {
-    return (await this.#items.return?.()) ?? DONE;
+    return (await this.#items.return()) ?? DONE;
   }
 
   [Symbol.asyncIterator](): this {

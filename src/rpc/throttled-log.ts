@@ -1,6 +1,7 @@
 import type { Clock, LogFields, Logger } from '../base/interfaces/environment.ts';
 import { keepRecent } from '../base/util/lists.ts';
 import { shorten } from '../base/util/shorten.ts';
+import { callLoggerOf } from './application-logger.ts';
 
 /**
  * Logs an event that may repeat: the first time, and then once a minute with the number of
@@ -18,14 +19,20 @@ export class ThrottledLog {
   /**
    * Logs an event, unless the same event was logged within the last minute. `message` must be a
    * constant text, and events with the same message and `key` count as repetitions. `fields` is
-   * called only if a line is written.
+   * called only if a line is written. Set `isInCallContext` if the line is about one call and the
+   * current async context is that call's, so that the application's logger sees this context.
    */
   note(
     level: 'warn' | 'error',
     message: string,
-    { key, fields }: { readonly key: string; readonly fields: () => LogFields },
+    {
+      key,
+      fields,
+      isInCallContext,
+    }: { readonly key: string; readonly fields: () => LogFields; readonly isInCallContext?: boolean },
   ): void {
-    const { clock, logger } = this.#runtime;
+    const { clock, logger: sharedLogger } = this.#runtime;
+    const logger = isInCallContext ? callLoggerOf(sharedLogger) : sharedLogger;
     const throttle = this.#throttlesByMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
     this.#throttlesByMessage.set(message, throttle);
     const repeatCount = throttle.take(shorten(key));
