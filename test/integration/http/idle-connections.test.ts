@@ -7,9 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Drain } from '../../../src/gateways/http/drain.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
-async function start(t) {
+async function start(t, readOpenFiles = undefined) {
   const network = new TestNetwork();
-  const drain = new Drain(network.host('gateway'));
+  const drain = new Drain({ ...network.host('gateway'), readOpenFiles });
   const address = await drain.listen('127.0.0.1:0', (request, response) =>
     request.url === '/stream' ? response.write('first') : response.end(),
   );
@@ -56,6 +56,35 @@ describe("a gateway's HTTP server", () => {
     while (closed().length < 10) await sleep(5, undefined, t);
     await ask(reused);
     assert.ok(closed().length === 10 && closed().every((socket) => idle.indexOf(socket) >= 1_000));
+  });
+
+  it('keeps long-idle connections only within half of the limit on open files', { timeout: 60_000 }, async (t) => {
+    const files = { count: 50, limit: 100 };
+    const { network, open, ask } = await start(t, () => files);
+    const idle = [];
+    for (let index = 0; index < 10; index++) {
+      idle.push(await open());
+      await network.advance(5_000);
+    }
+    async function expectClosed(indexes) {
+      while (!indexes.every((index) => idle[index].destroyed)) await sleep(5, undefined, t);
+      await ask(idle[9]);
+      assert.deepEqual(
+        [...idle.keys()].filter((index) => idle[index].destroyed),
+        indexes,
+      );
+    }
+    await network.advance(100_000);
+    await expectClosed([]);
+    // Other code of the process opens two files.
+    files.count += 2;
+    await network.advance(5_000);
+    await expectClosed([0, 1]);
+    // New clients do not wait for the next check, and spare a connection that is in use again.
+    await ask(idle[2]);
+    await open();
+    await open();
+    await expectClosed([0, 1, 3, 4]);
   });
 
   it('emits the event that tracing watches for a request with Expect: 100-continue', async (t) => {
