@@ -380,7 +380,7 @@ export class InboundQueue {
     const segments = this.#segments;
     const firstSegment = segments[this.#firstIndex];
     if (firstSegment?.hasOwnBuffer && isMostlyRead(firstSegment) && !isDetached(firstSegment))
-      segments[this.#firstIndex] = copyToOwnBuffer([firstSegment]);
+      segments[this.#firstIndex] = copyToOwnBuffer(firstSegment);
     let firstUncompacted = segments.length;
     while (firstUncompacted > this.#firstIndex && !(segments[firstUncompacted - 1] as MessageSegment).hasOwnBuffer)
       firstUncompacted--;
@@ -390,8 +390,8 @@ export class InboundQueue {
       // each would cost many times their size.
       if (isDetached(segment) || fillsItsBuffer(segment)) segments.push({ ...segment, hasOwnBuffer: true });
       else if (lastSegment === undefined || !isSmallSegment(lastSegment) || isDetached(lastSegment))
-        segments.push(copyToOwnBuffer([segment]));
-      else segments[segments.length - 1] = copyToOwnBuffer([lastSegment, segment]);
+        segments.push(copyToOwnBuffer(segment));
+      else segments[segments.length - 1] = mergeSegments(lastSegment, segment);
     }
   }
 
@@ -456,27 +456,50 @@ function isDetached({ bytes, bounds }: MessageSegment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);
 }
 
-/** Copies the unread messages of some segments into a new buffer. */
-function copyToOwnBuffer(parts: readonly MessageSegment[]): MessageSegment {
+/** Copies the unread messages of a segment into a new buffer, with room for `spareBytes` more. */
+function copyToOwnBuffer(segment: MessageSegment, spareBytes = 0): MessageSegment {
+  const usedBytes = unreadBytesOf(segment);
+  const bytes = Buffer.allocUnsafeSlow(usedBytes + spareBytes);
+  // The application can reach the whole buffer through a decoded byte array.
+  if (spareBytes > 0) bytes.fill(0, usedBytes);
+  return appendMessages({ bytes, bounds: [], readIndex: 0, hasOwnBuffer: true }, segment);
+}
+
+/**
+ * Returns a segment with the unread messages of both segments. A new buffer gets spare room,
+ * because allocating a buffer for each small message costs more than decoding that message.
+ */
+function mergeSegments(owned: MessageSegment, added: MessageSegment): MessageSegment {
+  const addedBytes = unreadBytesOf(added);
+  const hasRoom = endOf(owned) + addedBytes <= owned.bytes.length;
+  return appendMessages(hasRoom ? owned : copyToOwnBuffer(owned, addedBytes + SPARE_BYTES), added);
+}
+
+/** Copies the unread messages of `source` behind the messages of `target`, and returns `target`. */
+function appendMessages(target: MessageSegment, source: MessageSegment): MessageSegment {
+  const { bytes, bounds, readIndex, hasOwnBuffer } = source;
+  let writeOffset = endOf(target);
+  // In a buffer of their own, messages have no gaps between them.
+  if (hasOwnBuffer) bytes.copy(target.bytes, writeOffset, bounds[readIndex], endOf(source));
+  for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE) {
+    const messageStart = writeOffset;
+    if (!hasOwnBuffer) bytes.copy(target.bytes, writeOffset, bounds[i], bounds[i + 1]);
+    writeOffset += (bounds[i + 1] as number) - (bounds[i] as number);
+    target.bounds.push(messageStart, writeOffset, bounds[i + 2] as number);
+  }
+  return target;
+}
+
+function unreadBytesOf({ bounds, readIndex }: MessageSegment): number {
   let totalBytes = 0;
-  for (const { bounds, readIndex } of parts) {
-    for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE)
-      totalBytes += (bounds[i + 1] as number) - (bounds[i] as number);
-  }
-  const ownBuffer = Buffer.allocUnsafeSlow(totalBytes);
-  const movedBounds: number[] = [];
-  let writeOffset = 0;
-  for (const { bytes, bounds, readIndex, hasOwnBuffer } of parts) {
-    // In a buffer of their own, messages have no gaps between them.
-    if (hasOwnBuffer) bytes.copy(ownBuffer, writeOffset, bounds[readIndex], bounds[bounds.length - 2]);
-    for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE) {
-      const messageStart = writeOffset;
-      if (!hasOwnBuffer) bytes.copy(ownBuffer, writeOffset, bounds[i], bounds[i + 1]);
-      writeOffset += (bounds[i + 1] as number) - (bounds[i] as number);
-      movedBounds.push(messageStart, writeOffset, bounds[i + 2] as number);
-    }
-  }
-  return { bytes: ownBuffer, bounds: movedBounds, readIndex: 0, hasOwnBuffer: true };
+  for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE)
+    totalBytes += (bounds[i + 1] as number) - (bounds[i] as number);
+  return totalBytes;
+}
+
+/** The offset at which the last message of a segment ends. */
+function endOf({ bounds }: MessageSegment): number {
+  return bounds.at(-2) ?? 0;
 }
 
 const EMPTY_BUFFER = Buffer.alloc(0);
@@ -491,3 +514,5 @@ const MIN_FREED_BYTES = 256;
 /** Compaction merges the next segment into a segment that is below both of these limits. */
 const MERGE_BELOW_BYTES = 4_096;
 const MERGE_BELOW_MESSAGES = 64;
+/** The room that a merged segment keeps for further messages. */
+const SPARE_BYTES = 512;

@@ -71,6 +71,17 @@ describe('messages that come one by one', () => {
     assert.ok(buffers.size < 100, `${buffers.size} buffers for 4,500 messages`);
   });
 
+  it('do not each cause an allocation, and show no foreign bytes in their buffer', (t) => {
+    const allocate = t.mock.method(Buffer, 'allocUnsafeSlow', (length) => Buffer.alloc(length, 9));
+    const queue = new InboundQueue();
+    for (let i = 0; i < 100; i++) {
+      queue.push(Buffer.alloc(30, 9).fill(1, 5, 25), 5, 25, 52);
+      queue.compact();
+    }
+    assert.ok(allocate.mock.callCount() < 10, `${allocate.mock.callCount()} allocations`);
+    while (queue.take()) assert.ok(!queue.bytes.includes(9));
+  });
+
   it('cost a slow reader little more than the credit they hold', async () => {
     const pair = new CallPair({ isServerRaw: true });
     pair.toClient(helloFrame());
