@@ -6,26 +6,34 @@ import { ScheduledEvents, StreamScheduler } from '../../../../src/gateways/http/
 /** Streams on an event loop whose iterations end only when the test says so. */
 function createLoop() {
   let tasks = [];
-  const scheduler = new StreamScheduler({ now: () => 0, afterInput: (task) => tasks.push(task) });
+  let now = 0;
+  const scheduler = new StreamScheduler({ now: () => now, afterInput: (task) => tasks.push(task) });
   const loop = {
     /** The writes of each iteration, as `{ stream, value }`. */
     iterations: [[]],
+    /** The time that the process's other work takes in each iteration, and that a write takes. */
+    otherWorkMs: 0,
+    writeMs: 0,
     async step() {
       await microtasksDone();
+      now += loop.otherWorkMs;
       const due = tasks;
       tasks = [];
       loop.iterations.push([]);
-      for (const task of due) task();
-      await microtasksDone();
+      for (const task of due) {
+        task();
+        await microtasksDone();
+      }
     },
     async runUntilIdle() {
       do await loop.step();
       while (tasks.length > 0);
     },
-    open(source) {
-      const stream = { writes: [], end: undefined, events: new ScheduledEvents(source, scheduler) };
+    open(source, kind = undefined) {
+      const stream = { writes: [], end: undefined, events: new ScheduledEvents(source, scheduler, kind) };
       const write = async () => {
         for (let result = await stream.events.next(); !result.done; result = await stream.events.next()) {
+          now += loop.writeMs;
           stream.writes.push(result.value);
           loop.iterations.at(-1).push({ stream, value: result.value });
         }
@@ -145,5 +153,72 @@ describe('the stream scheduler of a gateway', () => {
     await stream.events.return();
     await loop.runUntilIdle();
     assert.deepEqual([stream.writes, stream.end], [['0,', '1,'], 'done']);
+  });
+});
+
+describe('the stream scheduler in a process with other work', () => {
+  /** Opens streams that always have another event of 4 KB, so that joining events gains little. */
+  function openEndless(loop, count) {
+    const event = { done: false, value: 'x'.repeat(4_000) };
+    for (let index = 0; index < count; index++) loop.open({ next: async () => event });
+  }
+
+  /** Runs 32 iterations, and returns the most writes that one of them had. */
+  async function mostWrites(loop) {
+    for (let count = 0; count < 32; count++) await loop.step();
+    return Math.max(...loop.iterations.splice(0, Infinity, []).map((writes) => writes.length));
+  }
+
+  /** Returns a saturated loop without other work, and its most writes in an iteration. */
+  async function saturated() {
+    const loop = createLoop();
+    openEndless(loop, 500);
+    await mostWrites(loop);
+    return { loop, usual: await mostWrites(loop) };
+  }
+
+  for (const length of [20, 4_000])
+    it(`lets 1,000 subscribers keep up with an event of ${length} characters in every third iteration`, async () => {
+      const loop = Object.assign(createLoop(), { otherWorkMs: 20 });
+      const publishers = [];
+      const events = Array.from({ length: 20 }, () => new Promise((resolve) => publishers.push(resolve)));
+      const streams = Array.from({ length: 1_000 }, () => loop.open(ready(events)));
+      for (const publish of publishers) {
+        publish('x'.repeat(length));
+        for (let count = 0; count < 3; count++) await loop.step();
+      }
+      const received = streams.map(({ writes }) => writes.reduce((sum, text) => sum + text.length / length, 0));
+      assert.ok(Math.min(...received) >= 19, `${Math.min(...received)} of 20 events`);
+    });
+
+  it('writes more in slow iterations, up to a limit, and less again when the other work ends', async () => {
+    const { loop, usual } = await saturated();
+    loop.otherWorkMs = 1_000;
+    const busy = await mostWrites(loop);
+    assert.ok(busy > 8 * usual && busy < 16 * usual, `${busy}, ${usual}`);
+    loop.otherWorkMs = 0;
+    await mostWrites(loop);
+    assert.equal(await mostWrites(loop), usual);
+  });
+
+  it('does not take its own writes for other work', async () => {
+    const { loop, usual } = await saturated();
+    loop.writeMs = 1;
+    assert.equal(await mostWrites(loop), usual);
+  });
+
+  it('does not take a few slow iterations for lasting work', async () => {
+    const { loop, usual } = await saturated();
+    loop.otherWorkMs = 100;
+    for (let count = 0; count < 8; count++) await loop.step();
+    loop.otherWorkMs = 0;
+    assert.equal(await mostWrites(loop), usual);
+  });
+
+  it('does not let a file wait behind the streams of events', async () => {
+    const { loop } = await saturated();
+    const file = loop.open(ready(new Array(40).fill(Buffer.alloc(65_536))), 'file');
+    for (let count = 0; count < 4; count++) await loop.step();
+    assert.deepEqual([file.writes.length, file.end], [40, 'done']);
   });
 });
