@@ -1,6 +1,6 @@
-import { crc32 } from 'node:zlib';
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { partitionPoint } from '../../../base/util/lists.ts';
+import { crc32 } from '../dialects/checksum.ts';
 
 /**
  * Remembers, by prompt, which servers failed a request whose error reached the client. When the
