@@ -14,7 +14,7 @@ it('above its limit, a gateway cuts off only responses that have stalled for a m
 }, async (test) => {
   const files = defineService('Files', { get: { output: z.string(), safe: true } });
   const lines: string[] = [];
-  const logger = createConsoleLogger({ write: (line) => lines.push(line) });
+  const logger = createConsoleLogger({ level: 'warn', write: (line) => lines.push(line) });
   // JSON has six bytes for each of these: more than the system's buffers take.
   const service = files.implement({ get: () => '\0'.repeat(2_000_000) });
   let skippedMs = 0;

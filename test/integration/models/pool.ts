@@ -39,7 +39,8 @@ export class ModelPool {
   get options(): JoinOptions {
     const note = (message: string, fields?: object) => void this.log.push(`${message} ${JSON.stringify(fields)}`);
     const seeds = this.gateways.slice(0, 1).map(({ node }) => node.server.address as string);
-    const server = { logger: { debug: note, info: note, warn: note, error: note } };
+    const level = process.env.RPCNET_TEST_MONITORED && 'debug';
+    const server = { logger: { level, debug: note, info: note, warn: note, error: note } };
     return { identity: { ...nodeIdentity, ca: ca.cert }, seeds, closeOnSignal: false, profile: this.#profile, server };
   }
 
