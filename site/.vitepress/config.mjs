@@ -25,7 +25,13 @@ const guide = [
     'docs/generator',
     'docs/changing-a-service',
   ]),
-  group('Call a service', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
+  group('Call a service', [
+    'docs/applications',
+    'docs/call-options',
+    'docs/retries',
+    'docs/async-context',
+    'docs/server-and-client',
+  ]),
   group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/state', 'docs/failures', 'docs/membership']),
   group('Serve HTTP', ['docs/http', 'docs/models', 'docs/files', 'docs/python-workers', 'docs/bullmq']),
   group('Go to production', [
