@@ -1,5 +1,7 @@
 // Checks each row of the table in docs/async-context.md, with 24 users at once on real sockets.
+
 import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { describe, it } from 'node:test';
@@ -7,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { createPool } from '../../../src/cluster.ts';
 import { HttpGateway } from '../../../src/http.ts';
-import { Client, defineService, Server, stream } from '../../../src/index.ts';
+import { Client, defineService, Server, stream, tlsTransport } from '../../../src/index.ts';
 import { poolFetch } from '../../../src/models.ts';
 import { available } from '../../support/transport-by-name.ts';
 import { ModelPool, until } from '../models/pool.ts';
@@ -249,17 +251,41 @@ for (const kind of ['node', 'pool'])
     });
   });
 
+describe('a shared connection belongs to no user', () => {
+  it("when the application's own transport opens it", async (t) => {
+    const witness = new Witness(t);
+    const server = await serve(t, witness.service(), witness.serverOptions);
+    const connect = (...words) => witness.see('transport') && tlsTransport().connect(...words);
+    const rows = witness.define('client').client(clientOf(t, server, { transport: { name: 'own', connect } }));
+    await asEachUser((user) => rows.get({ user }, { metadata: metadataOf(user) }));
+    await witness.expect('transport');
+  });
+
+  it("when a user is the first to call a node's workers, or has the connection checked again", async (t) => {
+    const witness = new Witness(t);
+    const seeds = [(await witness.worker()).server.address];
+    await witness.node({ seeds, nodeId: 'other' });
+    const caller = await witness.node({ seeds, authorize: () => witness.see('authorize') });
+    const onCreate = () => witness.see('rpcnet:create');
+    subscribe('rpcnet:create', onCreate);
+    t.after(() => unsubscribe('rpcnet:create', onCreate));
+    await asEachUser((user) => caller.client(witness.define('client')).get({ user }, { metadata: metadataOf(user) }));
+    await asOutsider(() => caller.cluster.security.expel('other'));
+    await witness.expect('rpcnet:create', 'authorize');
+  });
+});
+
 describe("a node's listeners", () => {
   it('do not run as the user who changes the node', async (t) => {
     const witness = new Witness(t);
     const worker = await witness.worker({ workers: { includeLocal: true } });
     worker.cluster.subscribe(() => witness.see('cluster.subscribe'));
-    worker.cluster.onLoad(() => witness.see('onLoad'));
+    currentUser.run('subscriber', () => worker.cluster.onLoad(() => witness.see('onLoad', 'subscriber')));
     worker.workers.registry.subscribe(() => witness.see('registry.subscribe'));
     worker.workers.onOwnersChange('Rows', () => witness.see('onOwnersChange'));
     await asEachUser((user) => worker.cluster.setTag('changedBy', user));
-    const wantedLoads = () => witness.see('wantedLoads') && ['other'];
-    worker.cluster.followLoads({ wantedLoads });
+    const wantedLoads = () => witness.see('wantedLoads', 'subscriber') && ['other'];
+    currentUser.run('subscriber', () => worker.cluster.followLoads({ wantedLoads }));
     await witness.worker({ nodeId: 'other', seeds: [worker.server.address] });
     await witness.expect('cluster.subscribe', 'onLoad', 'wantedLoads', 'registry.subscribe', 'onOwnersChange');
   });
