@@ -4,7 +4,7 @@ import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, 
 import { resolve } from 'node:path';
 import { build } from 'esbuild';
 import { buildIfChanged } from './build-stamp.mjs';
-import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS } from './bundle.mjs';
+import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS, withoutComments } from './bundle.mjs';
 
 await buildIfChanged(async () => {
   rmSync('dist', { recursive: true, force: true });
@@ -24,21 +24,22 @@ await buildIfChanged(async () => {
 async function writeCommonJs() {
   // The parser of the generator exists only as ES modules.
   const bundled = LIBRARY_ENTRIES.filter((name) => name !== 'codegen');
-  await build({
+  const { outputFiles } = await build({
     ...OPTIONS,
     // Each entry runs when it is first required: that of OpenTelemetry fails without its optional package.
     stdin: {
       contents: bundled.map((name) => `exports.${name} = () => require('./${name}.ts');`).join('\n'),
       resolveDir: resolve('src'),
     },
-    outfile: 'dist/commonjs/all.cjs',
-    // The sources are ES modules, which are always strict.
-    banner: { js: "'use strict';" },
+    write: false,
     keepNames: true,
     // Jest has no `import()` either.
     supported: { 'dynamic-import': false },
     logOverride: { 'empty-import-meta': 'silent' },
   });
+  mkdirSync('dist/commonjs');
+  // The sources are ES modules, which are always strict.
+  writeFileSync('dist/commonjs/all.cjs', `'use strict';\n${await withoutComments(outputFiles[0].text)}`);
   for (const name of LIBRARY_ENTRIES) {
     const module = bundled.includes(name) ? `require('./all.cjs').${name}()` : `require('../${name}.js')`;
     writeFileSync(`dist/commonjs/${name}.cjs`, `module.exports = ${module};\n`);

@@ -1,7 +1,6 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { asTaken } from './client/outgoing-call.ts';
 import type { InterceptedCall, Interceptor } from './interceptors.ts';
-import { BoundIterator } from './streams/bound-iterator.ts';
 import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteration.ts';
 import type { AnyMethod } from './wire/method.ts';
 
@@ -54,15 +53,13 @@ async function mapFailures({ method }: InterceptedCall, run: () => Promise<unkno
 /**
  * Wraps a stream, and passes an error of the stream through the functions in `maps`. Each further
  * interceptor adds a function to the same wrapper, so a stream is wrapped only once.
- *
- * The stream may be an interceptor's generator, so it is read in that interceptor's async context.
  */
 class MappedErrors<T> implements AsyncIterableIterator<T> {
   readonly maps: MapError[] = [];
-  readonly #items: BoundIterator<T>;
+  readonly #items: AsyncIterator<T> | Iterator<T>;
 
   constructor(items: AsyncIterable<T>) {
-    this.#items = new BoundIterator(iteratorOf(items));
+    this.#items = iteratorOf(items);
   }
 
   async next(): Promise<IteratorResult<T>> {
@@ -74,7 +71,7 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
   }
 
   async return(): Promise<IteratorResult<T>> {
-    return (await this.#items.return()) ?? DONE;
+    return (await this.#items.return?.()) ?? DONE;
   }
 
   [Symbol.asyncIterator](): this {
