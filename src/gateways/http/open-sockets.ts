@@ -92,4 +92,4 @@ interface IdleState {
 const MAX_LONG_IDLE_COUNT = 1_000;
 /** This exceeds the idle timeout of nginx and of AWS's load balancer, which is 60 s. */
 const LONG_IDLE_MS = 75_000;
-const CHECK_EVERY_MS = 5_000;
+const CHECK_EVERY_MS = 1_000;

@@ -76,9 +76,9 @@ describe("a gateway's HTTP server", () => {
     }
     await network.advance(100_000);
     await expectClosed([]);
-    // Other code of the process opens two files.
+    // Other code of the process opens two files, which the next check notices.
     files.count += 2;
-    await network.advance(5_000);
+    await network.advance(1_000);
     await expectClosed([0, 1]);
     // New clients do not wait for the next check, and spare a connection that is in use again.
     await ask(idle[2]);
