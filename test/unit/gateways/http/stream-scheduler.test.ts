@@ -7,8 +7,11 @@ import { ScheduledEvents, StreamScheduler } from '../../../../src/gateways/http/
 function createLoop() {
   let tasks = [];
   let now = 0;
-  const scheduler = new StreamScheduler({ now: () => now, afterInput: (task) => tasks.push(task) });
+  const clock = { now: () => now, afterInput: (task) => tasks.push(task) };
+  let scheduler = new StreamScheduler(clock);
   const loop = {
+    /** Streams that are opened from now on belong to another gateway. */
+    addGateway: () => (scheduler = new StreamScheduler(clock)),
     /** The writes of each iteration, as `{ stream, value }`. */
     iterations: [[]],
     /** The time that the process's other work takes in each iteration, and that a write takes. */
@@ -205,6 +208,42 @@ describe('the stream scheduler in a process with other work', () => {
     const { loop, usual } = await saturated();
     loop.writeMs = 1;
     assert.equal(await mostWrites(loop), usual);
+  });
+
+  it('does not take the writes of a second gateway for other work', async () => {
+    const { loop, usual } = await saturated();
+    for (let count = 0; count < 3; count++) await loop.step();
+    loop.addGateway();
+    openEndless(loop, 500);
+    await mostWrites(loop);
+    loop.writeMs = 1;
+    assert.equal(await mostWrites(loop), 2 * usual);
+  });
+
+  it('divides the largest budget among the gateways of a process', async () => {
+    const { loop, usual } = await saturated();
+    loop.addGateway();
+    openEndless(loop, 500);
+    await mostWrites(loop);
+    loop.otherWorkMs = 1_000;
+    const busy = await mostWrites(loop);
+    assert.ok(busy > 8 * usual && busy < 16 * usual, `${busy}, ${usual}`);
+  });
+
+  it('lets a single fast stream use the whole budget', async () => {
+    const loop = Object.assign(createLoop(), { otherWorkMs: 20 });
+    const stream = loop.open(ready(numbers(20_000)));
+    for (let count = 0; count < 32; count++) await loop.step();
+    assert.deepEqual([textOf(stream.writes), stream.end], [textOf(numbers(20_000)), 'done']);
+  });
+
+  it('does not keep a large budget for a burst that comes after the other work has ended', async () => {
+    const loop = Object.assign(createLoop(), { otherWorkMs: 20 });
+    loop.saturate();
+    await loop.runUntilIdle();
+    const { writes } = loop.open(ready(numbers(1_000)));
+    await microtasksDone();
+    assert.equal(writes.length, 1 + 128);
   });
 
   it('does not take a few slow iterations for lasting work', async () => {
