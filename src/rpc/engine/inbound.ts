@@ -456,7 +456,7 @@ function isDetached({ bytes, bounds }: MessageSegment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);
 }
 
-/** Copies the unread messages of a segment into a new buffer, with room for `spareBytes` more. */
+/** Copies the unread messages of a segment into a new buffer, which is `spareBytes` longer. */
 function copyToOwnBuffer(segment: MessageSegment, spareBytes = 0): MessageSegment {
   const usedBytes = unreadBytesOf(segment);
   const bytes = Buffer.allocUnsafeSlow(usedBytes + spareBytes);
@@ -466,16 +466,16 @@ function copyToOwnBuffer(segment: MessageSegment, spareBytes = 0): MessageSegmen
 }
 
 /**
- * Returns a segment with the unread messages of both segments. A new buffer gets spare room,
+ * Returns a segment with the unread messages of both segments. A new buffer gets spare capacity,
  * because allocating a buffer for each small message costs more than decoding that message.
  */
 function mergeSegments(owned: MessageSegment, added: MessageSegment): MessageSegment {
   const addedBytes = unreadBytesOf(added);
-  const hasRoom = endOf(owned) + addedBytes <= owned.bytes.length;
-  return appendMessages(hasRoom ? owned : copyToOwnBuffer(owned, addedBytes + SPARE_BYTES), added);
+  const hasCapacity = endOf(owned) + addedBytes <= owned.bytes.length;
+  return appendMessages(hasCapacity ? owned : copyToOwnBuffer(owned, addedBytes + SPARE_BYTES), added);
 }
 
-/** Copies the unread messages of `source` behind the messages of `target`, and returns `target`. */
+/** Copies the unread messages of `source` after the messages of `target`, and returns `target`. */
 function appendMessages(target: MessageSegment, source: MessageSegment): MessageSegment {
   const { bytes, bounds, readIndex, hasOwnBuffer } = source;
   let writeOffset = endOf(target);
@@ -514,5 +514,5 @@ const MIN_FREED_BYTES = 256;
 /** Compaction merges the next segment into a segment that is below both of these limits. */
 const MERGE_BELOW_BYTES = 4_096;
 const MERGE_BELOW_MESSAGES = 64;
-/** The room that a merged segment keeps for further messages. */
+/** The capacity that a merged segment keeps for further messages. */
 const SPARE_BYTES = 512;
