@@ -4,13 +4,20 @@
 import { AsyncResource } from 'node:async_hooks';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './routing/tag-filter.ts';
 
-/** Records that the application has passed a filter in the current async context. */
-export function bindFilter(input: TagFilterInput | undefined): void {
-  if (typeof input === 'function') SCOPES_BY_FILTER.set(input, new AsyncResource('RpcFilter'));
+/**
+ * Binds a filter function to the current async context. Returns a function that restores this
+ * binding before a call, because another request may have passed the same filter meanwhile.
+ */
+export function bindFilter(input: TagFilterInput | undefined): (() => void) | undefined {
+  if (typeof input !== 'function') return undefined;
+  const asyncScope = new AsyncResource('RpcFilter');
+  const bind = (): void => void SCOPES_BY_FILTER.set(input, asyncScope);
+  bind();
+  return bind;
 }
 
 /**
- * Like `parseTagFilter`, but a function runs in the context of its latest {@link bindFilter}.
+ * Like `parseTagFilter`, but a function runs in the context of its latest binding.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function parseBoundFilter(input: TagFilterInput, name?: string): TagFilter {

@@ -23,10 +23,6 @@ export class BoundIterator<T> implements AsyncIterableIterator<T> {
     return Promise.resolve(this.#asyncScope.runInAsyncScope(() => this.#iterator.return?.() ?? DONE));
   }
 
-  throw(error: unknown): Promise<IteratorResult<T>> {
-    return this.#asyncScope.runInAsyncScope(async () => this.#iterator.throw?.(error) ?? Promise.reject(error));
-  }
-
   [Symbol.asyncIterator](): this {
     return this;
   }

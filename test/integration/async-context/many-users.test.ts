@@ -9,8 +9,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { createPool } from '../../../src/cluster.ts';
 import { HttpGateway } from '../../../src/http.ts';
-import { Client, defineService, Server, stream, tlsTransport } from '../../../src/index.ts';
+import { Client, defineService, Server, stream, threaded, tlsTransport } from '../../../src/index.ts';
 import { poolFetch } from '../../../src/models.ts';
+import { accounts } from '../../support/threaded/sign-in.ts';
 import { available } from '../../support/transport-by-name.ts';
 import { ModelPool, until } from '../models/pool.ts';
 import { asEachUser, asOutsider, currentUser, identity, metadataOf, readAll, USERS, Witness } from './users.ts';
@@ -38,9 +39,10 @@ async function makeEveryKindOfCall(witness, rows) {
     await assert.rejects(rows.get({ user, fails: 'typed' }, options), { details: { user, fails: 'typed' } });
     await assert.rejects(rows.batch({ user }, { ...options, signal: AbortSignal.abort() }), { code: 'CANCELLED' });
     assert.deepEqual(await rows.upload(witness.source(user), options), { user, count: 3 });
-    const items = rows.list({ user, count: 100 }, options);
+    assert.equal((await readAll(rows.list({ user, count: 100 }, options))).length, 100);
+    const items = rows.list({ user, count: 100, isReadByOutsider: true }, options);
     assert.equal((await asOutsider(() => readAll(items))).length, 100);
-    const left = rows.list({ user, count: 1, hangs: true }, options);
+    const left = rows.list({ user, count: 1, hangs: true, isReadByOutsider: true }, options);
     await asOutsider(() => left.next().then(() => left.return()));
   });
   await witness.expect(
@@ -59,11 +61,12 @@ async function makeEveryKindOfCall(witness, rows) {
 async function survive(witness, rowsOf, replace) {
   const calls = asEachUser(async (user) => {
     const [rows, options] = [rowsOf(user), { metadata: metadataOf(user) }];
-    const resume = (place) => () => witness.see(place, user) && { user, count: 1 };
     const onResume = () => witness.see('onResume', user);
-    const streams = ['resume', 'resumeFrom'].map((name) =>
-      rows.list({ user, count: 1 }, { ...options, [name]: resume(name), onResume }),
-    );
+    const readResumed = (name, isReadByOutsider) => {
+      const request = { user, count: 1, isReadByOutsider };
+      const items = rows.list(request, { ...options, [name]: () => witness.see(name, user) && request, onResume });
+      return isReadByOutsider ? asOutsider(() => readAll(items)) : readAll(items);
+    };
     const request = {
       get user() {
         return witness.see('getter of a request', user) && user;
@@ -72,10 +75,10 @@ async function survive(witness, rowsOf, replace) {
     await Promise.all([
       rows.get(request, options),
       rows.upload(witness.source(user), options),
-      ...streams.map((items) => asOutsider(() => readAll(items))),
+      ...['resume', 'resumeFrom'].flatMap((name) => [readResumed(name, false), readResumed(name, true)]),
     ]);
   });
-  await until(() => witness.counts.get('hanging handler') === 4 * USERS.length);
+  await until(() => witness.counts.get('hanging handler') === 6 * USERS.length);
   await Promise.all([calls, replace()]);
   await witness.expect('resume', 'resumeFrom', 'onResume', 'getter of a request');
 }
@@ -164,7 +167,11 @@ describe('a server keeps the async contexts of users apart', () => {
     const chat = defineService('Chat', { echo: { input: stream(input), output: stream(z.string()) } });
     const copy = (next) => (call) => next({ ...call });
     const signIn = (next) => (call) => currentUser.run(call.metadata.user, next, call);
-    const interceptors = [copy, signIn, witness.interceptor('server')];
+    const listen = (next) => (call) => {
+      call.signal.addEventListener('abort', () => witness.see('abort listener', call.metadata.user));
+      return next(call);
+    };
+    const interceptors = [copy, signIn, listen];
     const client = chat.client(
       clientOf(t, await serve(t, chat.implement({ echo: (items) => items }), { interceptors })),
     );
@@ -181,8 +188,18 @@ describe('a server keeps the async contexts of users apart', () => {
       for (let count = 0; count < 3; count++) assert.equal((await items.next()).value, user);
       await asOutsider(() => items.return());
     });
-    await witness.reachedByAll("server: interceptor's finally");
-    await witness.expect('schema', 'closing a source', "server: interceptor's abort listener");
+    await witness.reachedByAll('abort listener');
+    await witness.expect('schema', 'closing a source');
+  });
+
+  it('when their handlers share a worker thread', async (t) => {
+    const witness = new Witness(t);
+    const service = threaded(accounts, new URL('../../support/threaded/sign-in.ts', import.meta.url));
+    const client = accounts.client(clientOf(t, await serve(t, service, witness.serverOptions)));
+    await asEachUser(async (user) =>
+      assert.deepEqual(await client.signIn(user, { metadata: metadataOf(user) }), ['nobody', user]),
+    );
+    await witness.expect('log: call served');
   });
 
   it('when an intercepted handler enters a context at the start of its stream', async (t) => {
@@ -196,6 +213,25 @@ describe('a server keeps the async contexts of users apart', () => {
     );
     await asEachUser(async (user) => assert.deepEqual(await readAll(client.repeat(user)), [user, user, user]));
   });
+});
+
+describe("an interceptor's generator", () => {
+  const names = defineService('Names', { repeat: { input: z.string(), output: stream(z.unknown()) } });
+  const withGenerator = (generate) => (next) => async (call) => generate(await next(call), call.request);
+  const signInForEachRead = withGenerator(async function* (items, user) {
+    yield* { [Symbol.asyncIterator]: () => ({ next: () => currentUser.run(user, () => items.next()) }) };
+  });
+  const tellUser = withGenerator(async function* (items) {
+    for await (const _ of items) yield currentUser.getStore();
+  });
+
+  for (const side of ['client', 'server'])
+    it(`sees the user that an outer interceptor of the ${side} sets for each read`, async (t) => {
+      const options = { client: {}, server: {}, [side]: { interceptors: [signInForEachRead, tellUser] } };
+      const server = await serve(t, names.implement({ repeat: () => [1, 2] }), options.server);
+      const client = names.client(clientOf(t, server, options.client));
+      await Promise.all(USERS.map(async (user) => assert.deepEqual(await readAll(client.repeat(user)), [user, user])));
+    });
 });
 
 for (const kind of ['node', 'pool'])
@@ -227,7 +263,7 @@ for (const kind of ['node', 'pool'])
         await clients[0].get({ user }, { metadata, affinity: user });
         await clients[0].keyed({ user }, { metadata });
         const outcomes = callers[0].workers.broadcast(witness.define('client')).list({ user, count: 3 }, { metadata });
-        assert.equal((await asOutsider(() => readAll(outcomes))).length, 3);
+        assert.equal((await readAll(outcomes)).length, 3);
       });
       await witness.expect(
         'strategy',
@@ -235,6 +271,18 @@ for (const kind of ['node', 'pool'])
         'prefer',
         kind === 'node' ? 'authorize' : 'client: interceptor of rpcnet.pool.room',
       );
+    });
+
+    it('when another user has since passed the same filter function', async (t) => {
+      const witness = new Witness(t);
+      const caller = await startCaller(t, witness, await witness.worker());
+      await asEachUser((user) => {
+        const filter = () => witness.see('filter', user);
+        const rows = caller.client(witness.define('client'), filter);
+        asOutsider(() => caller.client(witness.define('client'), filter));
+        return rows.get({ user }, { metadata: metadataOf(user) });
+      });
+      await witness.expect('filter');
     });
 
     it('when their calls move to another worker', async (t) => {
@@ -250,6 +298,28 @@ for (const kind of ['node', 'pool'])
       });
     });
   });
+
+describe('a hedged call', () => {
+  it("sends its duplicate in its caller's async context", async (t) => {
+    const witness = new Witness(t);
+    const seeds = [(await witness.worker()).server.address];
+    await witness.worker({ seeds });
+    const slowUsers = new Set();
+    const hangOnce = (next) => (call) =>
+      next(slowUsers.delete(call.metadata.user) ? { ...call, request: { ...call.request, hangs: true } } : call);
+    const connection = { interceptors: [witness.interceptor('client'), hangOnce] };
+    const rows = (await witness.node({ seeds, workers: { hedging: true, connection } })).client(
+      witness.define('client'),
+    );
+    const callAsEachUser = () => asEachUser((user) => rows.get({ user }, { metadata: metadataOf(user) }));
+    for (let round = 0; round < 10; round++) await callAsEachUser();
+    // Only a duplicate can complete a call that hangs. The budget for duplicates may be used up.
+    const isHedged = (user) =>
+      slowUsers.add(user) && rows.get({ user }, { metadata: metadataOf(user), timeoutMs: 1_000 }).catch(() => false);
+    while (!(await asEachUser(isHedged)).some(Boolean)) await callAsEachUser();
+    await witness.expect('hanging handler');
+  });
+});
 
 describe('a shared connection belongs to no user', () => {
   it("when the application's own transport opens it", async (t) => {
@@ -300,8 +370,8 @@ for (const entry of ['listener', 'fetch'])
       );
       await once(server.listen(0, '127.0.0.1'), 'listening');
       t.after(() => gateway.close({ graceMs: 0 }).then(() => server.close().closeAllConnections()));
-      return async (path, body) => {
-        const headers = { ...metadataOf(body.user), 'content-type': 'application/json' };
+      return async (path, body, type = 'application/json') => {
+        const headers = { ...metadataOf(body.user), 'content-type': type };
         const url = `http://127.0.0.1:${server.address().port}${path}`;
         const request = new Request(url, { method: 'POST', headers, body: JSON.stringify(body) });
         const response = await (entry === 'fetch' ? gateway.fetch(request) : fetch(request));
@@ -330,6 +400,29 @@ for (const entry of ['listener', 'fetch'])
         "client: interceptor's abort listener",
         'log: a call over HTTP failed',
       );
+    });
+
+    it('while their uploads wait in its scheduler', async (t) => {
+      const witness = new Witness(t);
+      const chunk = z.instanceof(Uint8Array);
+      const { methods } = defineService('Files', { write: { input: stream(chunk), output: z.int() } });
+      const channel = {
+        stream: () => assert.fail(),
+        async unary(_, chunks, { metadata }) {
+          let size = 0;
+          for await (const { length } of chunks) size += witness.see('channel', metadata.user) && length;
+          return size;
+        },
+      };
+      const send = await mount(
+        t,
+        new HttpGateway(channel, { forwardHeaders: ['user'] }).route('/write', methods.write),
+      );
+      await asEachUser(async (user) => {
+        const file = { user, padding: 'x'.repeat(500_000) };
+        assert.equal(Number(await send('/write', file, 'application/octet-stream')), JSON.stringify(file).length);
+      });
+      await witness.expect('channel');
     });
 
     it("while it reads files from the application's own channel", async (t) => {

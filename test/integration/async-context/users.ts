@@ -136,7 +136,9 @@ export class Witness {
         if (user === undefined) return next(call);
         call.signal?.addEventListener('abort', () => see(`${side}: interceptor's abort listener`, user));
         const response = await next(call);
-        return isStream(response) ? wrap(response, user) : response;
+        // A generator runs in the context of its reader, which a test may choose to be an outsider.
+        const isWrapped = isStream(response) && (side === 'server' || !call.request.isReadByOutsider);
+        return isWrapped ? wrap(response, user) : response;
       };
     };
   }
