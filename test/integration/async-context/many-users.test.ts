@@ -61,10 +61,12 @@ async function makeEveryKindOfCall(witness, rows) {
 async function survive(witness, rowsOf, replace) {
   const calls = asEachUser(async (user) => {
     const [rows, options] = [rowsOf(user), { metadata: metadataOf(user) }];
-    const onResume = () => witness.see('onResume', user);
     const readResumed = (name, isReadByOutsider) => {
       const request = { user, count: 1, isReadByOutsider };
-      const items = rows.list(request, { ...options, [name]: () => witness.see(name, user) && request, onResume });
+      // A program may set its user only around the loop that reads a stream.
+      const reader = isReadByOutsider ? 'outsider' : user;
+      const onResume = () => witness.see('onResume', reader);
+      const items = rows.list(request, { ...options, [name]: () => witness.see(name, reader) && request, onResume });
       return isReadByOutsider ? asOutsider(() => readAll(items)) : readAll(items);
     };
     const request = {
@@ -400,6 +402,22 @@ for (const entry of ['listener', 'fetch'])
         "client: interceptor's abort listener",
         'log: a call over HTTP failed',
       );
+    });
+
+    it('when their streams resume after a wait in its scheduler', async (t) => {
+      const witness = new Witness(t);
+      const client = clientOf(t, await serve(t, witness.service(), witness.serverOptions));
+      const gateway = new HttpGateway(client, { forwardHeaders: ['user', 'traceparent'] });
+      const options = ({ request: { user } }) => ({
+        resume: () => witness.see('resume', user) && { user, count: 1 },
+        onResume: () => witness.see('onResume', user),
+      });
+      const send = await mount(t, gateway.route('/list', witness.define('client').methods.list, options));
+      const responses = asEachUser((user) => send('/list', { user, count: 500, hangs: true }));
+      await until(() => witness.counts.get('client: item schema') >= 500 * USERS.length);
+      asOutsider(() => client.connection.close(1, 'lost'));
+      await responses;
+      await witness.expect('resume', 'onResume');
     });
 
     it('while their uploads wait in its scheduler', async (t) => {
