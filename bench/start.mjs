@@ -16,7 +16,7 @@ import { fileURLToPath } from 'node:url';
 import { bundle } from '../scripts/bundle.mjs';
 
 /** The benchmarks that measure other libraries too. */
-const WITH_PEERS = ['calls', 'codec', 'files', 'http', 'mesh', 'paced'];
+const WITH_PEERS = ['calls', 'codec', 'failover', 'files', 'http', 'mesh', 'paced'];
 const NODE_FLAGS = { codec: ['--expose-gc'] };
 
 const bench = fileURLToPath(new URL('.', import.meta.url));

@@ -8,11 +8,15 @@ export class BenchProcess<TCommand extends { readonly kind: string }> {
   readonly #role: Role;
   readonly #child: ChildProcess;
 
-  /** @param nodeOptions what Node.js is started with */
-  constructor(role: Role, nodeOptions: readonly string[] = []) {
+  /**
+   * @param nodeOptions what Node.js is started with
+   * @param launcher a command that executes Node.js, such as `ip netns exec NAME`
+   */
+  constructor(role: Role, nodeOptions: readonly string[] = [], launcher: readonly string[] = []) {
     this.#role = role;
     const path = fileURLToPath(new URL(`../${role}-process.js`, import.meta.url));
-    this.#child = fork(path, { execArgv: [...nodeOptions], stdio: ['ignore', 'ignore', 'inherit', 'ipc'] });
+    const [execPath, ...execArgv] = [...launcher, process.execPath, ...nodeOptions];
+    this.#child = fork(path, { execPath, execArgv, stdio: ['ignore', 'ignore', 'inherit', 'ipc'] });
   }
 
   get id(): number | undefined {
@@ -65,6 +69,7 @@ type Role =
   | 'calls/cluster-node'
   | 'calls/cluster-client'
   | 'cluster/host'
+  | 'failover/container'
   | 'failover/worker'
   | 'files/node'
   | 'files/transfer'

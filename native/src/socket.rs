@@ -8,6 +8,9 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use quinn_udp::{BATCH_SIZE, EcnCodepoint, RecvMeta, Transmit, UdpSocketState};
 use socket2::{Domain, Protocol, Type};
 
+#[cfg(target_os = "linux")]
+use crate::receive_buffer::{self, OverflowCheck};
+
 /// Where a datagram came from, and which of this machine's addresses it was sent to.
 #[derive(Clone, Copy)]
 pub struct Origin {
@@ -24,6 +27,8 @@ pub struct Socket {
     buffer: Vec<u8>,
     /// Datagrams that did not fit into the socket's send buffer.
     unsent: VecDeque<(quinn_proto::Transmit, Vec<u8>)>,
+    #[cfg(target_os = "linux")]
+    overflow: OverflowCheck,
     #[cfg(test)]
     pub tap: Option<Tap>,
 }
@@ -68,6 +73,8 @@ impl Socket {
         let io: UdpSocket = socket.into();
         let state = UdpSocketState::new((&io).into())?;
         let _ = state.set_recv_buffer_size((&io).into(), SYSTEM_BUFFER_BYTES);
+        #[cfg(target_os = "linux")]
+        receive_buffer::force_size(&io);
         let _ = state.set_send_buffer_size((&io).into(), SYSTEM_BUFFER_BYTES);
         // Enables reports of ICMP errors. Windows always reports them.
         #[cfg(unix)]
@@ -78,6 +85,8 @@ impl Socket {
             lacks_offload: false,
             buffer: vec![0; RECEIVE_BYTES * RECEIVE_BATCH],
             unsent: VecDeque::new(),
+            #[cfg(target_os = "linux")]
+            overflow: OverflowCheck::default(),
             #[cfg(test)]
             tap: None,
         })
@@ -134,6 +143,12 @@ impl Socket {
     /// datagram that is larger than the buffer.
     pub fn has_unread(&self) -> bool {
         !self.io.peek_from(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// See `OverflowCheck::poll`.
+    #[cfg(target_os = "linux")]
+    pub fn poll_overflow(&mut self, now: std::time::Instant) -> Option<usize> {
+        self.overflow.poll(&self.io, now)
     }
 
     /// Sends one or several datagrams, or queues them if the socket is full. After other errors they are lost, and QUIC sends them again.

@@ -112,6 +112,11 @@ export class FakeConnection implements Connection {
     this.#end({ code: 0, reason: 'lost', by: 'network' });
   }
 
+  /** The transport has a hint that the process at the other end is gone. */
+  doubt(): void {
+    this.#handler?.onPeerInDoubt?.();
+  }
+
   announce(lane: Lane): void {
     this.#handler?.onLane(lane);
   }

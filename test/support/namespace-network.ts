@@ -34,6 +34,11 @@ export class NamespaceNetwork {
     return ['ip', 'netns', 'exec', this.#host(host)];
   }
 
+  /** Makes a host disappear when its last process ends, as a container does. No later command can name the host. */
+  endWithProcesses(host: number): void {
+    ip(['netns', 'del', this.#host(host)]);
+  }
+
   /** Takes the cable out of a host, or puts it back. */
   setLink(host: number, isUp: boolean): void {
     this.#on(host, ['link', 'set', 'eth0', isUp ? 'up' : 'down']);

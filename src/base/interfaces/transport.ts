@@ -1,3 +1,5 @@
+import type { Logger } from './environment.ts';
+
 /**
  * # How to write a transport
  *
@@ -29,6 +31,12 @@ export interface Transport {
   readonly name: string;
   listen(options: ListenOptions): Promise<Listener>;
   connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection>;
+  /**
+   * Calls `onEnd` when the process at `ip:port` seems to have ended, which is only a hint. Returns a
+   * function that stops watching.
+   * @internal
+   */
+  readonly watchProcess?: ((address: string, options: ConnectOptions, onEnd: () => void) => () => void) | undefined;
 }
 
 /** PEM text: one or more certificates, or a key. */
@@ -80,6 +88,8 @@ export interface ListenOptions {
    * `exclusive` of `node:net`. Overrides `reusePort`.
    */
   readonly exclusive?: boolean;
+  /** Receives warnings about the machine's settings. @internal */
+  readonly logger?: Logger;
   /**
    * Called for each connection after its TLS handshake. The callback sets the connection's handler
    * before it returns.
@@ -156,6 +166,10 @@ export interface ConnectOptions {
    * that only TLS is tried.
    */
   readonly isRefusedOverQuic?: boolean;
+  /** Tells the `auto` transport to keep a watch connection beside a QUIC connection. @internal */
+  readonly watchesProcess?: boolean;
+  /** Receives warnings about the machine's settings. @internal */
+  readonly logger?: Logger;
   /**
    * Called when bytes can be written before the handshake is complete (TLS 1.3 early data). The
    * argument is the connection that `connect` will most likely resolve with. If `connect` ends in
@@ -202,6 +216,12 @@ export interface Connection {
    * @internal
    */
   unref?(): void;
+  /**
+   * Whether the server's machine accepts or refuses a new connection in time. Its kernel does so even
+   * while the server's process is blocked or frozen. Never rejects.
+   * @internal
+   */
+  isPeerMachineUp?(timeoutMs: number): Promise<boolean>;
   /** Sets the handler. Called once, before control returns to the event loop. */
   setHandler(handler: ConnectionHandler): void;
   /**
@@ -217,6 +237,8 @@ export interface ConnectionHandler {
    */
   onLane(lane: Lane): void;
   onClose(info: CloseInfo): void;
+  /** Called when the peer's process seems to have ended, while the transport checks that. @internal */
+  onPeerInDoubt?(): void;
 }
 
 /** How a connection ended. */

@@ -4,7 +4,6 @@ import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import type { AnyMethod, MethodDescriptor } from '../../rpc/wire/method.ts';
 import type { CallWatch } from './call-watch.ts';
-import type { KeyedStreams } from './keyed-streams.ts';
 import type { OwnCalls } from './own-calls.ts';
 import type { MethodStatsTable } from './routing/method-stats.ts';
 import type { TagFilterInput } from './routing/tag-filter.ts';
@@ -12,6 +11,7 @@ import type { Worker } from './routing/worker.ts';
 import type { NodeIds } from './routing/worker-health.ts';
 import type { ServiceBudgets } from './service-budgets.ts';
 import type { ServiceCapacities } from './service-capacity.ts';
+import type { StreamFailover } from './stream-failover.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
@@ -26,7 +26,7 @@ export interface ClientContext {
   readonly routes: Map<string, object>;
   readonly budgets: ServiceBudgets;
   readonly waiting: WaitingCalls;
-  readonly keyedStreams: KeyedStreams;
+  readonly streamFailover: StreamFailover;
   readonly attempts: AttemptCounts;
   /** Counts the calls to each worker, but only while an operator is viewing the statistics. */
   readonly callsMade: CallMeter;

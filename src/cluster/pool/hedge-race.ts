@@ -104,13 +104,13 @@ export class HedgeRace<T> {
     });
   }
 
+  /** Whether the attempt has not responded yet, so that a parallel attempt could still win. */
+  isUndecided(attempt: Attempt): boolean {
+    return this.#runningAttempts.includes(attempt) && !attempt.isCommitted;
+  }
+
   #isOnlyAttempt(attempt: Attempt): boolean {
-    return (
-      this.#runningAttempts.length === 1 &&
-      this.#runningAttempts[0] === attempt &&
-      !this.#queuedReplacement &&
-      !attempt.isCommitted
-    );
+    return this.#runningAttempts.length === 1 && this.isUndecided(attempt) && !this.#queuedReplacement;
   }
 
   #leaveQueue(): void {

@@ -192,6 +192,11 @@ export class MethodRoute {
       : workersLackingMethod;
   }
 
+  /** Whether some worker is reachable and ready for the call, with or without a free slot. */
+  hasReadyWorker(incompatible: NodeIds | undefined): boolean {
+    return this.hasWorker(this.unavailable(this.stats.lacking, incompatible));
+  }
+
   /**
    * Whether some worker could take the call if it had a free slot.
    *
@@ -203,7 +208,7 @@ export class MethodRoute {
    */
   hasBusyWorker(incompatible: NodeIds | undefined): boolean {
     const { registry } = this.context;
-    if (this.hasWorker(this.unavailable(this.stats.lacking, incompatible))) return true;
+    if (this.hasReadyWorker(incompatible)) return true;
     if (this.#isBroadcast) return false;
     const { address } = this;
     const failedBusyWorkers = registry.failedWorkersWithCalls(this.#pool);

@@ -221,6 +221,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
   }
 
+  onPeerInDoubt(): void {
+    void this.liveness.doubt();
+  }
+
   onLane(lane: Lane): void {
     if (this.closed) return;
     if (!this.isServer) return this.violate('the server opened a lane');

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { DeadlineEntry, DeadlineTimer } from '../../base/util/deadlines.ts';
+import { Deferred } from '../../base/util/wait.ts';
 import { FrameType } from '../wire/frame.ts';
 import type { CallSettings } from './call-settings.ts';
 import { CloseCode } from './close-code.ts';
@@ -44,6 +45,8 @@ export class Liveness implements DeadlineEntry {
    * minimum is kept because longer measurements include time spent in queues.
    */
   roundTripMs: number | undefined;
+  /** Whether the peer's process seems to have ended, and the peer has not refuted that. */
+  isInDoubt = false;
   readonly #connection: WatchedConnection;
   readonly #deadlines: DeadlineTimer;
   readonly #isServer: boolean;
@@ -57,6 +60,8 @@ export class Liveness implements DeadlineEntry {
   /** When a check last ran far too late, which shows that the local process had been blocked. */
   #resumedAt = 0;
   #aliveCallback: (() => void) | undefined;
+  /** The running check of {@link confirm}, which the response to `ping` or a later PING passes. */
+  #confirmation: { readonly ping: bigint; readonly isAlive: Deferred<boolean> } | undefined;
   /**
    * The difference between wall clock and monotonic clock. It jumps when the machine was suspended,
    * because the monotonic clock of Linux stands still then.
@@ -108,6 +113,9 @@ export class Liveness implements DeadlineEntry {
    */
   recordPong(ping: bigint): void {
     if (ping > 0n && ping === this.#pingCount) this.#recordRoundTrip();
+    if (this.#confirmation === undefined || ping < this.#confirmation.ping) return;
+    this.#confirmation.isAlive.resolve(true);
+    this.#confirmation = undefined;
   }
 
   #recordRoundTrip(): void {
@@ -123,7 +131,7 @@ export class Liveness implements DeadlineEntry {
     if (lane.receivedSinceWriteBytes === 0) lane.firstInputSinceWriteAt = this.lastInputAt;
     lane.receivedSinceWriteBytes += bytes;
     if (lane.receivedSinceWriteBytes >= UNSOLICITED_PONG_BYTES) this.#sendUnsolicitedPong(lane);
-    if (this.#aliveCallback !== undefined) this.#notifyAlive();
+    if (this.#aliveCallback !== undefined && !this.isInDoubt) this.#notifyAlive();
   }
 
   /**
@@ -167,8 +175,31 @@ export class Liveness implements DeadlineEntry {
     this.#scheduleCheck(lane.checkAt);
   }
 
+  /**
+   * Pings the peer. Resolves with true at its response, and with false if the connection ends first.
+   * Other input does not count, because the peer may have sent it before it died. Concurrent calls
+   * share one PING.
+   */
+  confirm(): Promise<boolean> {
+    if (this.#state !== 'open') return Promise.resolve(this.#state === 'opening');
+    if (this.#confirmation === undefined) {
+      this.measureRoundTrip(this.#connection.lanes[0] as FrameLane);
+      this.#confirmation = { ping: this.#pingCount, isAlive: new Deferred() };
+    }
+    return this.#confirmation.isAlive.promise;
+  }
+
+  /** Sets {@link isInDoubt} until the peer has responded to a PING. */
+  async doubt(): Promise<void> {
+    this.isInDoubt = true;
+    if (!(await this.confirm())) return;
+    this.isInDoubt = false;
+    this.#notifyAlive();
+  }
+
   stop(): void {
     this.#state = 'stopped';
+    this.#confirmation?.isAlive.resolve(false);
     this.#aliveCallback = undefined;
     this.#deadlines.remove(this);
   }

@@ -11,6 +11,7 @@ import type {
 } from '../../base/interfaces/transport.ts';
 import { formatAddress, type HostPort } from '../../base/util/address.ts';
 import { Queue } from '../../base/util/lists.ts';
+import { waitFor } from '../../base/util/wait.ts';
 import { cutCloseReason } from '../checked-options.ts';
 
 export interface MemoryConnectionOptions {
@@ -64,6 +65,16 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#handler = handler;
     if (this.#waitingDeliveries.length > 0)
       this.#environment.clock.afterInput(() => this.#environment.whenAwake(this.address, () => this.#deliverWaiting()));
+  }
+
+  async isPeerMachineUp(timeoutMs: number): Promise<boolean> {
+    const environment = this.#environment;
+    const { address } = this.peer;
+    const isUp = environment.find(address) !== undefined || !environment.hasCrashed(address);
+    if (isUp && !environment.isCut(this.address, address)) return true;
+    await waitFor(undefined, { clock: environment.clock, ms: timeoutMs });
+    await new Promise<void>((resolve) => environment.whenAwake(this.address, resolve));
+    return false;
   }
 
   openLane(): Lane {

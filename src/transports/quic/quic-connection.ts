@@ -9,6 +9,7 @@ import type {
   Peer,
 } from '../../base/interfaces/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
+import { isMachineUp } from '../machine-probe.ts';
 import { nextTick } from '../next-tick.ts';
 import type { EngineConnection, EngineEnd, EngineLane, QuicSocket } from './quic-engine.ts';
 import { toCloseInfo, tooManyLanes } from './quic-error.ts';
@@ -39,6 +40,7 @@ export class QuicConnection implements Connection, EngineConnection {
   #handler: ConnectionHandler | undefined;
   #unannouncedLanes: QuicLane[] = [];
   #closeInfo: CloseInfo | undefined;
+  #stopWatching: (() => void) | undefined;
 
   constructor(socket: QuicSocket, { id, peer, onEnded, onEarly }: QuicConnectionOptions) {
     this.#socket = socket;
@@ -59,6 +61,10 @@ export class QuicConnection implements Connection, EngineConnection {
       nextTick(() => this.#reportPendingEvents(handler));
   }
 
+  isPeerMachineUp(timeoutMs: number): Promise<boolean> {
+    return isMachineUp(this.peer.address, timeoutMs);
+  }
+
   openLane(): Lane {
     if (this.#closeInfo !== undefined)
       throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#closeInfo.reason}`);
@@ -77,6 +83,20 @@ export class QuicConnection implements Connection, EngineConnection {
     this.#socket.engine.closeConnection(this.id, code, shortReason);
     this.#socket.flush();
     this.#finish({ code, reason: shortReason, by: 'local' });
+  }
+
+  /**
+   * Starts `watch` for as long as the connection is open. When `watch` reports that the peer's
+   * process seems to have ended, the connection ends unless the peer responds to a ping.
+   */
+  watchPeer(watch: (onEnd: () => void) => (() => void) | undefined): void {
+    const { engine } = this.#socket;
+    if (this.#closeInfo !== undefined || engine.checkPeer === undefined) return;
+    this.#stopWatching = watch(() => {
+      engine.checkPeer?.(this.id);
+      this.#handler?.onPeerInDoubt?.();
+      this.#socket.flush();
+    });
   }
 
   onEarly(): void {
@@ -118,6 +138,7 @@ export class QuicConnection implements Connection, EngineConnection {
     for (const lane of this.#lanes) lane.close();
     this.#lanes.clear();
     this.#onEnded(this);
+    this.#stopWatching?.();
     nextTick(() => this.#reportEnd(end));
   }
 

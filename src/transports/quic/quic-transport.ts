@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers';
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
 import type {
   Connection,
   ConnectOptions,
@@ -26,6 +27,7 @@ import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';
 import { describeRefusal } from '../tls/tls-error.ts';
 import { watchForClosedPort } from './closed-port.ts';
+import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { type EngineEnd, loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
 import { cannotSharePort, handshakeError, identityError, listenError } from './quic-error.ts';
@@ -61,7 +63,16 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
         hint: 'check that the server runs, listens on QUIC (UDP) there, and that no firewall drops UDP',
         connect: (ip, port, attemptSignal) =>
           connectQuic(
-            { ip, port, address, options: checkedOptions, sessions, hasFallback, onEarly: options.onEarly },
+            {
+              ip,
+              port,
+              address,
+              options: checkedOptions,
+              sessions,
+              hasFallback,
+              onEarly: options.onEarly,
+              logger: options.logger,
+            },
             attemptSignal,
           ),
       });
@@ -90,6 +101,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       isShared,
       secret: createHash('sha256').update(checkedOptions.key).digest(),
       isTrusted: (der) => isTrusted(checkedOptions, der),
+      onOverflow: (bufferBytes) => warnOfOverflow(options.logger, bufferBytes),
       onAccepted: (id, peer, expiresAt) => {
         const connection = new QuicConnection(socket, { id, peer, onEnded: () => connections.delete(connection) });
         // A client with an expired certificate can get this far only by resuming a session, because
@@ -163,12 +175,13 @@ interface ConnectAttempt {
   readonly sessions: QuicSessions;
   readonly hasFallback: boolean;
   readonly onEarly: ConnectOptions['onEarly'];
+  readonly logger: Logger | undefined;
 }
 
 async function connectQuic(attempt: ConnectAttempt, signal: AbortSignal): Promise<Connection> {
   const { ip, port, address, options, sessions, hasFallback, onEarly } = attempt;
   const { serverName, alpn, trust } = options;
-  const client = clientSocket(ip);
+  const client = clientSocket(ip, attempt.logger);
   const { socket } = client;
   const resolvedAddress = formatAddress(ip, port);
   const connectionId = socket.newId();
@@ -222,15 +235,20 @@ const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the
 
 /**
  * The UDP socket that all QUIC clients of the process share for one address family. It is opened
- * for the first connection and closed after the last.
+ * for the first connection, whose logger it uses, and closed after the last.
  */
 class ClientSocket {
   readonly socket: QuicSocket;
   readonly #wildcardAddress: string;
 
-  constructor(family: string) {
+  constructor(family: string, logger: Logger | undefined) {
     this.#wildcardAddress = family;
-    this.socket = new QuicSocket({ host: family, port: 0, isShared: false });
+    this.socket = new QuicSocket({
+      host: family,
+      port: 0,
+      isShared: false,
+      onOverflow: (bufferBytes) => warnOfOverflow(logger, bufferBytes),
+    });
   }
 
   /**
@@ -248,11 +266,11 @@ class ClientSocket {
 
 const clientSockets = new Map<string, ClientSocket>();
 
-function clientSocket(ip: string): ClientSocket {
+function clientSocket(ip: string, logger: Logger | undefined): ClientSocket {
   const wildcardAddress = ip.includes(':') ? '::' : '0.0.0.0';
   let client = clientSockets.get(wildcardAddress);
   if (client === undefined) {
-    client = new ClientSocket(wildcardAddress);
+    client = new ClientSocket(wildcardAddress, logger);
     clientSockets.set(wildcardAddress, client);
   }
   return client;

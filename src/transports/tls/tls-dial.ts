@@ -123,24 +123,14 @@ class TlsAttempt {
     const { ip, port, options, contexts } = this.#attemptOptions;
     const sessionTicket = this.#offeredTicket?.ticket;
     const input = new TlsInput();
-    const settings: ConnectionOptions & { readonly onread: OnReadOpts } = {
+    const socket = connectVerified(options.serverName, {
       host: ip,
       port,
-      ...serverNameOptions(options.serverName),
-      // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0, perhaps set for something else, would turn off
-      // all checks.
-      rejectUnauthorized: true,
       secureContext: contexts.get(options.identity),
       ALPNProtocols: [options.alpn],
       onread: input.onread,
       ...(sessionTicket === undefined ? {} : { session: sessionTicket }),
-    };
-    const socket = connect(settings);
-    // Node.js converts the whole certificate chain for `checkServerIdentity`, including
-    // certificates that nobody has verified, and a long OID in one of them crashes the process. No
-    // option turns that off, so the socket's method is replaced with one that returns only the
-    // verified leaf.
-    socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
+    });
     const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#describeTarget()));
     const onEnd = (): void => onFailure();
     socket.on('error', onFailure);
@@ -183,6 +173,22 @@ class TlsAttempt {
       trust,
     };
   }
+}
+
+/** Opens a TLS socket whose handshake fails unless the server has a certificate for `serverName`. */
+export function connectVerified(
+  serverName: string,
+  settings: ConnectionOptions & { readonly onread?: OnReadOpts },
+): TLSSocket {
+  // Without `rejectUnauthorized`, NODE_TLS_REJECT_UNAUTHORIZED=0, perhaps set for something else,
+  // would turn off all checks.
+  const socket = connect({ ...settings, ...serverNameOptions(serverName), rejectUnauthorized: true });
+  // Node.js converts the whole certificate chain for `checkServerIdentity`, including
+  // certificates that nobody has verified, and a long OID in one of them crashes the process. No
+  // option turns that off, so the socket's method is replaced with one that returns only the
+  // verified leaf.
+  socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
+  return socket;
 }
 
 function checkedServerOf(socket: TLSSocket): CheckedServer {

@@ -30,6 +30,7 @@ import { resolveHost } from '../system-names.ts';
 import { CERTIFICATE_REFUSED } from './tls-close-record.ts';
 import { LINGER_MS, TLS_VERSIONS, TlsConnection } from './tls-connection.ts';
 import { describeRefusal } from './tls-error.ts';
+import { MAX_WATCH_CONNECTIONS, serveWatchConnection, WATCH_ALPN } from './watch-connection.ts';
 
 /**
  * Starts a TLS server.
@@ -85,6 +86,7 @@ class TlsListener implements Listener {
   readonly #connections = new Set<TlsConnection>();
   /** All open sockets, including those in a handshake and those that are closing. */
   readonly #sockets = new Set<Socket>();
+  readonly #watchSockets = new Set<Socket>();
   readonly #countsPerAddress = new AddressCounts();
   /**
    * The TLS context for clients that send a server name (SNI). It trusts the certificates in `ca`
@@ -102,7 +104,7 @@ class TlsListener implements Listener {
     this.#server = createServer({
       ...secureContextOptions(options),
       SNICallback: (_name, done) => done(null, this.#sniContext),
-      ALPNProtocols: [options.alpn],
+      ALPNProtocols: [options.alpn, WATCH_ALPN],
       requestCert: options.clientAuth !== 'none',
       // The client's certificate is checked in #onSecure instead, because Node.js would disconnect
       // the client without telling it the reason.
@@ -163,6 +165,7 @@ class TlsListener implements Listener {
     const whenClosed = new Deferred<void>();
     this.#server.close(() => whenClosed.resolve());
     for (const connection of this.#connections) connection.close(0, 'the server closed');
+    for (const socket of this.#watchSockets) socket.destroy();
     // Clients in a handshake get time to finish it and to receive the reason.
     const timer = setTimeout(() => {
       for (const socket of this.#sockets) socket.destroy();
@@ -183,15 +186,17 @@ class TlsListener implements Listener {
   }
 
   #onSecure(socket: TLSSocket): void {
-    const { alpn, idleTimeoutMs, maxConnections } = this.#options;
+    const { idleTimeoutMs, maxConnections } = this.#options;
     socket.on('error', ignore);
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
-    if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
+    if (!socket.alpnProtocol || socket.remoteAddress === undefined) return void socket.destroy();
     // Parse the certificate only if it was verified, because otherwise it may contain anything.
     const verifiedCertificate = socket.authorized ? certificateOf(socket) : undefined;
     const certificate =
       verifiedCertificate && isTrusted(this.#options, verifiedCertificate.raw) ? verifiedCertificate : undefined;
     const refusal = this.#refusalOf(socket, certificate);
+    if (socket.alpnProtocol === WATCH_ALPN)
+      return this.#onWatchConnection(socket, certificate !== undefined && refusal === undefined);
     // This call is made for its side effect: it clears OpenSSL's pending errors about the
     // certificate. Node.js 26 would otherwise close the socket before the client has received the
     // reason.
@@ -209,6 +214,17 @@ class TlsListener implements Listener {
       return connection.close(0, `the server has reached its limit of ${maxConnections} connections`);
     this.#connections.add(connection);
     this.#options.onConnection(connection);
+  }
+
+  /**
+   * Anonymous clients are refused, because they could take all watch connections. On a shared port,
+   * a watch connection and its QUIC connection could lead to different processes.
+   */
+  #onWatchConnection(socket: TLSSocket, isAuthenticated: boolean): void {
+    const isFull = this.#watchSockets.size >= MAX_WATCH_CONNECTIONS;
+    if (!isAuthenticated || this.isShared || isFull || this.#closePromise !== undefined) return void socket.destroy();
+    this.#watchSockets.add(socket.on('close', () => this.#watchSockets.delete(socket)));
+    serveWatchConnection(socket);
   }
 
   /**

@@ -1,10 +1,11 @@
 import { TLSSocket } from 'node:tls';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Transport } from '../../base/interfaces/transport.ts';
-import { CheckedIdentities } from '../checked-options.ts';
+import { CheckedIdentities, checkConnectOptions, expectAddress } from '../checked-options.ts';
 import { TicketStore } from './ticket-store.ts';
-import { dialTls, TlsContexts } from './tls-dial.ts';
+import { connectVerified, dialTls, TlsContexts } from './tls-dial.ts';
 import { listenTls } from './tls-listener.ts';
+import { WATCH_ALPN, WatchConnections } from './watch-connection.ts';
 
 /**
  * TLS 1.3 on TCP, for networks that block UDP and for machines on which the QUIC engine does not
@@ -16,6 +17,7 @@ import { listenTls } from './tls-listener.ts';
  */
 export function tlsTransport(): Transport {
   const dialCaches = { tickets: new TicketStore(), contexts: new TlsContexts(), identities: new CheckedIdentities() };
+  const watchConnections = new WatchConnections();
   return {
     name: 'tls',
     listen: async (options) => {
@@ -26,6 +28,16 @@ export function tlsTransport(): Transport {
       expectKeyExport();
       return dialTls({ address, options, ...dialCaches, signal });
     },
+    watchProcess: (address, options, onEnd) =>
+      watchConnections.open(() => {
+        const { identity, serverName } = checkConnectOptions(options, dialCaches.identities);
+        const secureContext = dialCaches.contexts.get(identity);
+        return connectVerified(serverName, {
+          ...expectAddress(address, 1),
+          secureContext,
+          ALPNProtocols: [WATCH_ALPN],
+        });
+      }, onEnd),
   };
 }
 

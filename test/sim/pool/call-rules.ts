@@ -20,6 +20,7 @@ export function checkCall(history: History, call: Call): void {
   checkOutcomes(history, call);
   checkSecondWorker(history, call);
   checkLostWorker(history, call);
+  checkVanishedMachine(history, call);
   checkPriority(history, call);
 }
 
@@ -143,6 +144,18 @@ function checkLostWorker(history: History, call: Call): void {
   // internals/routing.md: "20 s after the next ping, which is due within 5 s."
   if (waitedMs > (fault.kind === 'kill' ? 1_000 : 25_500))
     history.violate('leavesLostWorker', `ended ${Math.round(waitedMs)} ms after the ${fault.kind}`, call);
+}
+
+/** failures.md: when the cluster declares a node failed, "Resumable streams continue on another worker if the machine is gone". */
+function checkVanishedMachine(history: History, call: Call): void {
+  const fault = lossOfWorker(history, call);
+  if (fault?.kind !== 'vanish' || !call.resume || call.firstItemAt > fault.at || call.nodeId !== undefined) return;
+  // A stream that has left its machine may still wait for a worker, for a slot or for its reader.
+  const hasLimits = history.processes.some(({ plan, slots }) => plan.tier === fault.process.plan.tier && slots < NEVER);
+  if (call.withoutWorkerMs > 0 || hasLimits || call.readMs) return;
+  const waitedMs = (call.runs[1]?.startedAt ?? call.endedAt) - fault.at;
+  if (waitedMs > 11_000)
+    history.violate('streamMoves', `stayed at a vanished machine for ${Math.round(waitedMs)} ms`, call);
 }
 
 /** The only fault during a call, if it took the call's first worker away for longer than a connection lasts. */

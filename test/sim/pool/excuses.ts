@@ -171,7 +171,9 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
     const endsCallsAt = call.movesAtClose && call.resume && call.idempotent ? closingAt : closingAt + graceMs;
     return endsCallsAt <= call.endedAt && closedAt >= call.at - 200;
   });
-  const harmful = faults.filter((fault) => !isBriefFreeze(fault));
+  const harmful = faults.filter(
+    (fault, index) => !isBriefFreeze(fault) && !isSameCrash(call, fault, faults[index - 1]),
+  );
   const hasHandlerFailed = call.runs.some(
     ({ hasFailed }) => hasFailed || call.handler === 'throws' || call.badItem === 'response',
   );
@@ -181,6 +183,13 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
   // failures.md: "a call that meets several failures can use up its attempts and fail."
   if (troubles > 1) yield 'UNAVAILABLE';
   if (!canRepeat(call) && !error.notTaken && (troubles > 0 || wasCutShort)) yield 'UNAVAILABLE';
+}
+
+/** internals/routing.md: "Workers that die together count as one crash" of a resumable stream. */
+function isSameCrash(call: Call, fault: Fault, previous: Fault | undefined): boolean {
+  if (!call.resume || call.viaFront || previous?.kind !== 'kill' || fault.kind !== 'kill') return false;
+  const hasRunAt = ({ process }: Fault): boolean => call.runs.some((run) => run.process === process);
+  return fault.at - previous.at <= call.process.machine.latencyMs && !(hasRunAt(fault) && hasRunAt(previous));
 }
 
 function canRepeat(call: Call): boolean {

@@ -215,6 +215,7 @@ export type Rule =
   | 'untakenGoesOn'
   | 'secondWorker'
   | 'leavesLostWorker'
+  | 'streamMoves'
   | 'settles'
   | 'deadline'
   | 'signal'

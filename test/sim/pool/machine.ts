@@ -2,6 +2,7 @@ import { DeadlineTimer } from '../../../src/base/util/deadlines.ts';
 import { waitFor } from '../../../src/base/util/wait.ts';
 import type { Clock, Connection, Lane, Runtime, Transport } from '../../../src/index.ts';
 import type { TestHost } from '../../../src/testing.ts';
+import type { Plan } from './plan.ts';
 
 /** A test host that also lists the library's timers, and whose lanes overtake each other as on QUIC. */
 export class Machine {
@@ -10,9 +11,12 @@ export class Machine {
   readonly clock: Clock;
   /** The timers that would keep the process alive. */
   readonly timers: Set<{ readonly delayMs: number; readonly task: () => void }> = new Set();
+  /** The delay of a packet to another machine. */
+  readonly latencyMs: number;
   readonly #laneDelayMs: number;
 
-  constructor(host: TestHost, laneDelayMs = 0) {
+  constructor(host: TestHost, { latencyMs = 0, laneDelayMs = 0 }: Plan['network']) {
+    this.latencyMs = latencyMs;
     this.clock = host.clock;
     this.#laneDelayMs = laneDelayMs;
     const clock = { ...host.clock, schedule: this.#schedule };
@@ -57,6 +61,7 @@ export class Machine {
   #delayConnection(connection: Connection): Connection {
     return {
       peer: connection.peer,
+      isPeerMachineUp: (timeoutMs) => connection.isPeerMachineUp!(timeoutMs),
       close: (code, reason) => connection.close(code, reason),
       openLane: () => this.#delayLane(connection.openLane()),
       setHandler: (handler) =>

@@ -41,6 +41,7 @@ function drawStory(scene: Scene): Story {
   if (percent > 95) return drawRefusedRetry(scene);
   if (percent > 92) return drawTwoCrashes(scene);
   if (percent > 84) return drawShortCalls(scene);
+  if (percent > 76) return drawDeathsUnderStreams(scene);
   const faults = percent <= 15 ? drawOutage(scene) : drawFaults(scene);
   return { nodes: nodesOf(scene), faults, calls: drawCalls(scene, faults) };
 }
@@ -203,6 +204,26 @@ function drawTwoCrashes(scene: Scene): Story {
     nodes: [...workers, ...callers],
     faults: times(2, (index) => ({ at: 800 + index * 1_700, kind: 'kill', node: `w${index}` })),
     calls: calls.map((call) => ({ ...call, items: 1, workMs: 2_500, idempotent: true, viaFront: undefined })),
+  };
+}
+
+/** One or two of four workers die at once under resumable streams. A death is reported by the network, or by nothing. */
+function drawDeathsUnderStreams({ dice, callers, latencyMs }: Scene): Story {
+  const kinds = dice.pick(['vanish'], ['kill', 'kill'], ['kill', 'kill'], ['kill', 'vanish'], ['vanish', 'vanish']);
+  const at = dice.between(800, 2_500);
+  return {
+    nodes: [...times(4, (index): PlannedNode => ({ name: `w${index}`, tier: 'worker' })), ...callers],
+    faults: kinds.map((kind, index) => ({ at: at + index * dice.between(0, latencyMs), kind, node: `w${index}` })),
+    calls: times(24, (id) => ({
+      id,
+      kind: dice.pick('download', 'download', 'duplex', 'bareDuplex'),
+      by: dice.pick(...callers).name,
+      at: 0,
+      items: 6,
+      workMs: dice.pick(500, 1_000),
+      idempotent: true,
+      resume: dice.pick('resume', 'resumeFrom'),
+    })),
   };
 }
 

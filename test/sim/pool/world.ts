@@ -22,15 +22,15 @@ import { followView } from './views.ts';
 export class World {
   readonly network: TestNetwork;
   readonly history: History;
-  readonly #laneDelayMs: number | undefined;
+  readonly #conditions: Plan['network'];
   readonly #seeds: readonly string[];
   readonly #cuts = new Set<Fault>();
 
   constructor(plan: Plan, log?: (line: string) => void) {
-    const { laneDelayMs, ...conditions } = plan.network;
+    const { laneDelayMs: _, ...conditions } = plan.network;
     this.network = new TestNetwork({ seed: plan.seed, ...withoutUndefined(conditions) });
     this.history = new History(this.network.clock, log);
-    this.#laneDelayMs = laneDelayMs;
+    this.#conditions = plan.network;
     this.#seeds = ['seed', ...plan.nodes.filter(({ tier }) => tier === 'seed').map(({ name }) => name)];
   }
 
@@ -47,7 +47,7 @@ export class World {
   async start(plan: PlannedNode, name: string = plan.name, loadMs = 0): Promise<void> {
     const { history } = this;
     const host = this.network.host(name, { commonName: name, ...(plan.isOutside && { subjectNames: [] }) });
-    const process = new Process(name, plan, new Machine(host, this.#laneDelayMs));
+    const process = new Process(name, plan, new Machine(host, this.#conditions));
     process.beganWithoutService = plan.registersLate === true && loadMs > 0;
     history.processes.push(process);
     this.#applyCuts();

@@ -100,6 +100,10 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
     judge({ kind: 'duplex', idempotent: true, endedAt: 20_000 }, 'vanish');
   },
   leavesLostWorker: ({ judge }) => judge({ error, endedAt: 5_000 }, 'kill'),
+  streamMoves: ({ judge, worker }) => {
+    Object.assign(worker, { capacity: undefined, plan: { name: 'w0', tier: 'worker' } });
+    judge({ resume: 'resume', firstItemAt: 0, endedAt: 21_000 }, 'vanish');
+  },
   settles: ({ judge }) => judge({ endedAt: NEVER }),
   deadline: ({ judge }) => judge({ timeoutMs: 10 }),
   signal: ({ judge, run }) => judge({ runs: [{ ...run, abortedAt: NEVER, endedAt: 5_000 }] }),

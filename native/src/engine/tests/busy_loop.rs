@@ -42,14 +42,14 @@ fn future() -> Instant {
     Instant::now() + Duration::from_secs(3_600)
 }
 
-fn fill(engine: &Engine, count: usize) {
+pub fn fill(engine: &Engine, count: usize) {
     let (sender, address) = (UdpSocket::bind(ANY_PORT).expect("a free port"), engine.socket().local_address().expect("an address"));
     for _ in 0..count {
         sender.send_to(&[0], address).expect("a sent datagram");
     }
 }
 
-fn count_unread(engine: &mut Engine) -> usize {
+pub fn count_unread(engine: &mut Engine) -> usize {
     let mut count = 0;
     while engine.socket.receive(|_, _| count += 1) {}
     count

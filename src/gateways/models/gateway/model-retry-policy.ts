@@ -15,13 +15,16 @@ import {
  */
 export class ModelRetryPolicy extends RetryPolicy {
   readonly #earlierFailedServers: ReadonlyMap<string, true> | undefined;
+  readonly #canContinue: () => boolean;
 
   /**
    * `failedBefore` lists the servers that failed when the client sent the same request before. The
-   * request avoids these servers until it has a failure of its own.
+   * request avoids these servers until it has a failure of its own. `canContinue` returns whether
+   * another server could continue what the client has received so far.
    */
-  constructor(failedBefore: readonly string[] = []) {
+  constructor(failedBefore: readonly string[] = [], canContinue: () => boolean = () => false) {
     super(MODEL_REQUEST);
+    this.#canContinue = canContinue;
     if (failedBefore.length > 0)
       this.#earlierFailedServers = new Map(failedBefore.slice(-MAX_FAILED_WORKERS).map((nodeId) => [nodeId, true]));
   }
@@ -29,6 +32,10 @@ export class ModelRetryPolicy extends RetryPolicy {
   /** Whether one more server may run the request. Refused attempts do not count. */
   get hasRunsLeft(): boolean {
     return this.runs < MAX_RUNS;
+  }
+
+  override get canResume(): boolean {
+    return this.hasRunsLeft && this.#canContinue();
   }
 
   override get failedWorkers(): ReadonlyMap<string, true> | undefined {

@@ -228,3 +228,17 @@ describe('the ids of QUIC connections and lanes', () => {
 function codeIs(code: string): (error: unknown) => boolean {
   return (error) => error instanceof RpcError && error.code === code;
 }
+
+describe('the watch of a QUIC connection on its peer', () => {
+  it('does not start with a binary of an earlier version', () => {
+    setUp().connection.watchPeer(() => assert.fail('The binary could not check the peer'));
+  });
+
+  it('stops when the connection ends', (t) => {
+    const [{ engine, connection }, stop] = [setUp(), t.mock.fn()];
+    Object.assign(engine, { checkPeer() {} });
+    connection.watchPeer(() => stop);
+    connection.close(0, 'done');
+    assert.equal(stop.mock.callCount(), 1);
+  });
+});

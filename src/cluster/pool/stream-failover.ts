@@ -1,5 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
+import type { Connection } from '../../base/interfaces/transport.ts';
 import type { CallHandle } from '../../rpc/channel.ts';
 import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import { isActive, type NodeInfo, type NodeState } from '../swim/node-info.ts';
@@ -8,41 +9,53 @@ import type { Worker, WorkerEvent } from './routing/worker.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 
-/** The part of an `Attempt` that {@link KeyedStreams} uses. */
-interface KeyedAttempt extends Pick<CallHandle, 'call'> {
+/** The part of an `Attempt` that {@link StreamFailover} uses. */
+interface StreamAttempt extends Pick<CallHandle, 'call'> {
   readonly worker: Worker;
+  readonly followsKey: boolean;
   readonly owner: {
     readonly policy: RetryPolicy;
-    readonly route: { readonly target: Worker | undefined; readonly pool: CandidatePool };
+    readonly route: {
+      readonly target: Worker | undefined;
+      readonly pool: CandidatePool;
+      hasReadyWorker(incompatible: ReadonlySet<string> | undefined): boolean;
+    };
   };
-  leaveFailedOwner(error: RpcError): void;
+  readonly isReplaceable: boolean;
+  replace(): void;
+  leaveFailedWorker(error: RpcError): void;
 }
 
 /** One process of a worker. A restart under the same node id has a higher epoch. */
 type WorkerProcess = Pick<Worker, 'nodeId' | 'epoch'>;
 
 /**
- * Failover for the streams of methods with `@ownerOf`. When a key moves in a planned way, its
- * former owner ends the key's streams. A failed owner cannot do that, so this class ends the
- * streams on the caller's side.
+ * Ends the streams at a failed worker on the caller's side, long before their connection times out,
+ * so that they can continue on another worker. The connection itself stays open, because its other
+ * calls survive if the worker comes back.
  *
  * A stream becomes an orphan when its worker is declared failed or has restarted, and stops being
- * an orphan if the same process comes back. An orphan is ended as soon as its key has a new owner.
- * A worker that is merely missing from the list of nodes, as when an idle pool forgets its nodes,
- * does not count as failed.
+ * an orphan if the same process comes back. A worker that is merely missing from the list of nodes,
+ * as when an idle pool forgets its nodes, does not count as failed.
+ *
+ * - An orphan of a method with `@ownerOf` is ended as soon as its key has a new owner.
+ * - Any other orphan is ended only if it can resume, another worker is ready, and its worker's
+ *   machine has vanished. It stays at a blocked worker, because it might block the next one too.
  */
-export class KeyedStreams {
+export class StreamFailover {
   readonly #registry: WorkerRegistry;
   readonly #connections: WorkerConnections;
   readonly #clock: Clock;
-  readonly #runningAttempts = new Set<KeyedAttempt>();
+  readonly #runningAttempts = new Set<StreamAttempt>();
   /** The running streams whose worker has failed, each with the process that failed. */
-  readonly #orphanedAttempts = new Map<KeyedAttempt, WorkerProcess>();
+  readonly #orphanedAttempts = new Map<StreamAttempt, WorkerProcess>();
   /**
-   * The failed process that each stream last moved away from. The key is the stream's retry policy,
-   * because that object is shared by all attempts of the stream.
+   * The failed process that each stream with a key last moved away from, by the stream's retry
+   * policy, because that object is shared by all attempts of the stream.
    */
   readonly #lastFailedProcess = new WeakMap<RetryPolicy, WorkerProcess>();
+  /** The running probes. The streams of a connection share one probe. */
+  readonly #machineProbes = new Map<Connection, Promise<boolean>>();
   #hasNewFailure = false;
   #isCheckScheduled = false;
 
@@ -53,25 +66,31 @@ export class KeyedStreams {
   }
 
   /** Watches an attempt until {@link delete} is called for it. */
-  add(attempt: KeyedAttempt): void {
+  add(attempt: StreamAttempt): void {
     this.#runningAttempts.add(attempt);
     this.#forgetCrashIfBack(attempt.owner.policy);
   }
 
   /**
-   * When a stream leaves a failed worker, its retry policy counts a crash. If the same process is
+   * When a stream leaves a failed owner, its retry policy counts a crash. If the same process is
    * alive again, it was only paused or partitioned. This method then removes that crash from the
    * policy.
    */
   #forgetCrashIfBack(policy: RetryPolicy): void {
     const failedProcess = this.#lastFailedProcess.get(policy);
-    const node = failedProcess && this.#registry.source.nodes().find(({ nodeId }) => nodeId === failedProcess.nodeId);
-    if (node === undefined || node.epoch !== failedProcess?.epoch || !isActive(node.state)) return;
+    if (failedProcess === undefined || !isActive(this.#stateOf(failedProcess))) return;
     this.#lastFailedProcess.delete(policy);
     policy.forgetCrash();
   }
 
-  delete(attempt: KeyedAttempt): void {
+  /** A process that was forgotten or replaced counts as failed. */
+  #stateOf({ nodeId, epoch }: WorkerProcess): NodeState {
+    return (
+      this.#registry.source.nodes().find((node) => node.nodeId === nodeId && node.epoch === epoch)?.state ?? 'failed'
+    );
+  }
+
+  delete(attempt: StreamAttempt): void {
     this.#runningAttempts.delete(attempt);
     this.#orphanedAttempts.delete(attempt);
   }
@@ -100,7 +119,9 @@ export class KeyedStreams {
     const attempts = [...this.#runningAttempts].filter(
       ({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false,
     );
-    if (attempts.length === 0) return;
+    // For a stream without a key, the probe of the machine shows whether the connection is dead.
+    for (const attempt of attempts) if (!attempt.followsKey) this.#orphanedAttempts.set(attempt, previous);
+    if (!attempts.some(({ followsKey }) => followsKey)) return;
     try {
       await this.#connections.expectAlive(previous, undefined);
     } catch {
@@ -134,27 +155,78 @@ export class KeyedStreams {
     for (const [attempt, failedProcess] of this.#orphanedAttempts) {
       const node = nodesById.get(failedProcess.nodeId);
       if (node?.epoch === failedProcess.epoch && isActive(node.state)) this.#orphanedAttempts.delete(attempt);
-      else this.#endIfMoved(attempt, failedProcess);
+      else if (attempt.followsKey) this.#endIfKeyMoved(attempt, failedProcess);
+      else void this.#endIfMachineGone(attempt, failedProcess);
     }
   }
 
-  #endIfMoved(attempt: KeyedAttempt, failed: WorkerProcess): void {
+  #endIfKeyMoved(attempt: StreamAttempt, failed: WorkerProcess): void {
     const { route, policy } = attempt.owner;
-    // Keep the stream while any worker is suspect, because this node itself may be partitioned. In
-    // a large cluster, a partitioned node suspects one worker after another, and declares the first
-    // ones failed long before it loses its quorum.
-    if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
+    if (route.target === undefined || !mayEnd(attempt)) return;
     this.#orphanedAttempts.delete(attempt);
     this.#forgetCrashIfBack(policy);
     this.#lastFailedProcess.set(policy, failed);
     const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
-    attempt.leaveFailedOwner(new RpcError('UNAVAILABLE', message));
+    attempt.leaveFailedWorker(new RpcError('UNAVAILABLE', message));
+  }
+
+  async #endIfMachineGone(attempt: StreamAttempt, failed: WorkerProcess): Promise<void> {
+    const connection = attempt.call?.owner?.connection;
+    if (connection === undefined || !this.#mayMove(attempt)) return;
+    if (await this.#isMachineUp(connection.transport)) return void this.#orphanedAttempts.delete(attempt);
+    // The membership and the stream may have changed during the probe.
+    if (!this.#mayMove(attempt) || !this.#orphanedAttempts.delete(attempt)) return;
+    // Before the first item, a parallel attempt is better, because the call keeps its place in the
+    // queue.
+    if (attempt.isReplaceable) return attempt.replace();
+    this.#recordMove(attempt.owner.policy, failed, connection.settings.livenessTimeoutMs);
+    const message = `${attempt.worker.label} has failed, and its machine does not respond`;
+    attempt.leaveFailedWorker(new RpcError('UNAVAILABLE', message));
+  }
+
+  /**
+   * The move is no crash, because the worker may only be cut off. But a worker that is still gone
+   * when its connection would have timed out has died, and the stream may have caused that.
+   */
+  #recordMove(policy: RetryPolicy, failed: WorkerProcess, timeoutMs: number): void {
+    const countIfDead = (): void => {
+      if (this.#stateOf(failed) === 'failed') policy.recordCrash(this.#clock.now());
+    };
+    policy.recordMove(this.#clock.now());
+    this.#clock.schedule(timeoutMs, countIfDead, { unref: true });
+  }
+
+  #mayMove(attempt: StreamAttempt): boolean {
+    const { route, policy } = attempt.owner;
+    return (
+      mayEnd(attempt) &&
+      (policy.canResume || attempt.isReplaceable) &&
+      route.hasReadyWorker(policy.incompatibleWorkers) &&
+      !policy.hasLostWorker(this.#clock.now())
+    );
+  }
+
+  /** A machine counts as up if its transport cannot probe it. */
+  async #isMachineUp(connection: Connection): Promise<boolean> {
+    const probe = this.#machineProbes.get(connection) ?? connection.isPeerMachineUp?.(MACHINE_PROBE_MS);
+    if (probe === undefined) return true;
+    this.#machineProbes.set(connection, probe);
+    return probe.finally(() => this.#machineProbes.delete(connection));
   }
 }
 
 /**
+ * A stream is kept while any worker is suspect, because this node itself may be partitioned. In a
+ * large cluster, a partitioned node suspects one worker after another, and declares the first ones
+ * failed long before it loses its quorum.
+ */
+function mayEnd({ owner, call }: StreamAttempt): boolean {
+  return owner.route.pool.suspect.length === 0 && call?.isEnded === false;
+}
+
+/**
  * Whether this view of the membership may come from a node that is itself partitioned from the
- * cluster. If so, the workers that it lists as failed probably still own their keys. There are two
+ * cluster. If so, the workers that it lists as failed are probably still running. There are two
  * signs of that:
  * - At least as many nodes are suspect as are alive.
  * - The node has no quorum, and lists several workers as failed.
@@ -169,3 +241,6 @@ function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: Worke
     countInState('suspect') >= countInState('alive') || (source.hasQuorum?.() === false && failedWorkers.length > 1)
   );
 }
+
+/** Longer than a round trip between continents. */
+const MACHINE_PROBE_MS = 500;
