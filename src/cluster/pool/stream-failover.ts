@@ -54,6 +54,8 @@ export class StreamFailover {
    * policy, because that object is shared by all attempts of the stream.
    */
   readonly #lastFailedProcess = new WeakMap<RetryPolicy, WorkerProcess>();
+  /** For each stream that has just moved, the process that it left, until that process is back. */
+  readonly #missingProcesses = new Map<RetryPolicy, WorkerProcess>();
   /** The running probes. The streams of a connection share one probe. */
   readonly #machineProbes = new Map<Connection, Promise<boolean>>();
   #hasNewFailure = false;
@@ -99,6 +101,8 @@ export class StreamFailover {
    * Handles an event of the worker registry. Call this before the worker's connection is retired.
    */
   handleEvent(event: WorkerEvent): void {
+    for (const [policy, { nodeId, epoch }] of event.kind === 'workerJoined' ? this.#missingProcesses : [])
+      if (nodeId === event.worker.nodeId && epoch === event.worker.epoch) this.#missingProcesses.delete(policy);
     if (this.#runningAttempts.size === 0) return;
     if (event.kind === 'workerFailed') this.#hasNewFailure = true;
     else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch)
@@ -185,14 +189,16 @@ export class StreamFailover {
   }
 
   /**
-   * The move is no crash, because the worker may only be cut off. But a worker that is still gone
+   * The move is no crash, because the worker may only be cut off. But a worker that has not come back
    * when its connection would have timed out has died, and the stream may have caused that.
    */
   #recordMove(policy: RetryPolicy, failed: WorkerProcess, timeoutMs: number): void {
     const countIfDead = (): void => {
-      if (this.#stateOf(failed) === 'failed') policy.recordCrash(this.#clock.now());
+      if (this.#missingProcesses.delete(policy) && this.#stateOf(failed) === 'failed')
+        policy.recordCrash(this.#clock.now());
     };
     policy.recordMove(this.#clock.now());
+    this.#missingProcesses.set(policy, failed);
     this.#clock.schedule(timeoutMs, countIfDead, { unref: true });
   }
 

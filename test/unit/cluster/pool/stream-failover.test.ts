@@ -135,6 +135,30 @@ describe('a stream whose machine vanishes', () => {
       assert.deepEqual([runs.length, errors], [3, []]);
     });
 
+  it('gets no parallel attempt at a third worker after it has moved', async () => {
+    const { network, runs, client, read } = await start('abcde');
+    await read(client.watch(1, { resume: () => 0 }));
+    network.crash(runs[0]);
+    while (runs.length === 1) await network.advance(100);
+    network.crash(runs[1]);
+    await network.advance(VERDICT_MS);
+    assert.equal(runs.length, 2);
+  });
+
+  it('counts no crash for a worker that has come back, even if that worker dies afterwards', async () => {
+    const { network, runs, client, errors, read, isolate } = await start('abcd');
+    await read(client.watch(1, RESUME));
+    isolate(runs[0]);
+    await network.advance(9_000);
+    network.heal();
+    await network.advance(6_000);
+    network.kill(runs[0]);
+    await network.advance(30_000);
+    network.kill(runs[1]);
+    await network.advance(1_000);
+    assert.deepEqual([runs.length, errors], [3, []]);
+  });
+
   it('stays if it has already met a crash', async () => {
     const { network, runs, client, errors, read, isolate } = await start('abcd');
     await read(client.watch(1, RESUME));
