@@ -11,13 +11,13 @@ import {
 import type { Caller, HostSettings, Item } from './library.ts';
 
 export async function serve({ address, identity: { cert, key } }: HostSettings): Promise<void> {
-  const count: handleServerStreamingCall<number, Item> = (call) => {
-    let number = call.request;
+  const count: handleServerStreamingCall<{ first: number }, Item> = (call) => {
+    let number = call.request.first;
     const timer = setInterval(() => call.write({ number: number++, nodeId: address }), 10);
     call.on('cancelled', () => clearInterval(timer));
   };
   const server = new Server();
-  server.register('/Failover/count', count, encode, decode<number>, 'serverStream');
+  server.register('/Failover/count', count, encode, decode<{ first: number }>, 'serverStream');
   server.register('/Failover/wait', () => undefined, encode, decode, 'unary');
   const secure = ServerCredentials.createSsl(null, [{ cert_chain: Buffer.from(cert), private_key: Buffer.from(key) }]);
   await promisify(server.bindAsync).call(server, address, secure);
@@ -32,7 +32,9 @@ export async function connect({ workers, identity }: HostSettings): Promise<Call
     async *count() {
       for (let next = 0; ; )
         try {
-          for await (const item of pool.makeServerStreamRequest('/Failover/count', encode, decode<Item>, next)) {
+          for await (const item of pool.makeServerStreamRequest('/Failover/count', encode, decode<Item>, {
+            first: next,
+          })) {
             next++;
             yield item;
           }
@@ -42,7 +44,7 @@ export async function connect({ workers, identity }: HostSettings): Promise<Call
     },
     wait: (worker) =>
       new Promise((resolve, reject) => {
-        clientOf(worker).makeUnaryRequest('/Failover/wait', encode, decode, 0, (error, value) =>
+        clientOf(worker).makeUnaryRequest('/Failover/wait', encode, decode, {}, (error, value) =>
           error ? reject(error) : resolve(value),
         );
       }),
