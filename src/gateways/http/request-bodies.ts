@@ -9,7 +9,7 @@ import type { Runtime } from '../../rpc/runtime.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from '../../rpc/wire/values/collisions.ts';
 import { decodeUtf8 } from '../../rpc/wire/values/text.ts';
 import { HttpError } from './http-error.ts';
-import { disconnectedError, type RequestMemory, STALL_TIMEOUT_MS } from './request-memory.ts';
+import { disconnectedError, type OwnersMemory, STALL_TIMEOUT_MS } from './request-memory.ts';
 import { iterateBody } from './shared-body.ts';
 
 /**
@@ -31,7 +31,7 @@ export interface ParsedJson {
 /** The limits on a gateway's request bodies, and the memory budget that the bodies share. */
 export interface BodyLimits {
   readonly maxBodyBytes: number;
-  readonly memory: RequestMemory;
+  readonly memory: OwnersMemory;
   readonly runtime: Runtime;
 }
 
@@ -46,7 +46,7 @@ export async function readBody(
   body: AsyncIterable<Uint8Array>,
   disconnected: AbortSignal,
   limits: Omit<BodyLimits, 'memory'> & {
-    readonly memory: Pick<RequestMemory, 'addPending' | 'release'>;
+    readonly memory: Pick<OwnersMemory, 'addPending' | 'release'>;
     readonly length?: number | undefined;
   },
 ): Promise<Buffer> {

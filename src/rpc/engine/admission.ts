@@ -44,7 +44,7 @@ export class Admission extends CallLimit {
   constructor(options: AdmissionOptions) {
     super(options.maxServerCalls, options.clock);
     this.#options = options;
-    this.memory = new MemoryBudget(options.maxBufferedBytes, options.clock);
+    this.memory = new MemoryBudget(options.maxBufferedBytes, options.clock, options.onMemoryGrowth);
   }
 
   /** How many of the calls that hold a slot have not ended yet. */
@@ -187,6 +187,8 @@ export interface AdmissionOptions {
   readonly maxServerCalls: number;
   /** See {@link MemoryBudget}. */
   readonly maxBufferedBytes: number;
+  /** Called with the buffered bytes whenever they have grown. */
+  readonly onMemoryGrowth?: ((bytes: number) => void) | undefined;
   /**
    * How long a refused caller should wait. Called for each refusal, so that callers do not all
    * retry at once.

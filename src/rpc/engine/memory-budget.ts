@@ -40,11 +40,17 @@ export class MemoryBudget {
   readonly continuing: Set<object> = new Set();
   readonly beginning: Set<object> = new Set();
   readonly #clock: Pick<Clock, 'afterInput'> | undefined;
+  readonly #onGrowth: ((bytes: number) => void) | undefined;
   #waitingAccounts = new Set<MemoryAccount>();
   #isWakeDue = false;
 
-  /** `clock` is needed only if there is a limit. */
-  constructor(limitBytes: number = Number.POSITIVE_INFINITY, clock?: Pick<Clock, 'afterInput'>) {
+  /** `clock` is needed only if there is a limit. `onGrowth` gets the total whenever it has grown. */
+  constructor(
+    limitBytes: number = Number.POSITIVE_INFINITY,
+    clock?: Pick<Clock, 'afterInput'>,
+    onGrowth?: (bytes: number) => void,
+  ) {
+    this.#onGrowth = onGrowth;
     this.limitBytes = limitBytes;
     this.#clock = clock;
   }
@@ -113,6 +119,7 @@ export class MemoryBudget {
   /** Counts `bytes` more of memory. Pass a negative number when memory is freed. */
   add(bytes: number): void {
     this.bytes += bytes;
+    if (bytes > 0) this.#onGrowth?.(this.bytes);
     if (bytes < 0 && this.#waitingAccounts.size > 0) this.#wakeSoon();
   }
 

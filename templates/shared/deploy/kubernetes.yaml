@@ -79,13 +79,16 @@ spec:
         - name: worker
           image: cluster:1
           args: [dist/worker.js]
-          env: [{ name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }]
+          env:
+            - { name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            # An eighth of the memory that is requested below.
+            - { name: MAX_BUFFERED_MIB, value: "64" }
           # Leaves 10 minutes for what the program does before it joins, such as loading a model.
           startupProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 1, failureThreshold: 600 }
           readinessProbe: { httpGet: { path: /readyz, port: 9700 }, periodSeconds: 2 }
           # Restarts a worker that is blocked for a minute.
           livenessProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
-          resources: { requests: { cpu: 100m, memory: 256Mi } }
+          resources: { requests: { cpu: 100m, memory: 512Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
       volumes: [{ name: certs, secret: { secretName: worker-certs } }]
@@ -106,12 +109,15 @@ spec:
         - name: gateway
           image: cluster:1
           args: [dist/gateway.js]
-          env: [{ name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }]
+          env:
+            - { name: CLUSTER_NAME, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            # An eighth of the memory that is requested below.
+            - { name: MAX_BUFFERED_MIB, value: "64" }
           readinessProbe: { httpGet: { path: /readyz, port: 9700 }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /livez, port: 9700 }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
           # Requests still arrive until all machines know that this pod is going.
           lifecycle: { preStop: { sleep: { seconds: 5 } } }
-          resources: { requests: { cpu: 100m, memory: 256Mi } }
+          resources: { requests: { cpu: 100m, memory: 512Mi } }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts: [{ name: certs, mountPath: /app/certs, readOnly: true }]
       volumes: [{ name: certs, secret: { secretName: gateway-certs } }]

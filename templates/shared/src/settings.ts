@@ -11,6 +11,9 @@ export const seed = seeds[0] as string;
 /** Set where nodes share the certificate of their role, as in deploy/kubernetes.yaml. */
 const role = certifiedName('role');
 
+/** The memory for buffered messages. The default of 512 MiB needs a container of 2 GB: see docs/limits.md. */
+export const maxBufferedBytes = Number(process.env.MAX_BUFFERED_MIB || 512) * 2 ** 20;
+
 /** How gateway and workers join the cluster. */
 export const settings = {
   nodeId: ownName(process.argv[2] ?? certifiedName('node') ?? nameOfHost()),
@@ -19,6 +22,7 @@ export const settings = {
   listen: ownAddress(process.env.LISTEN),
   advertiseAddress: process.env.ADVERTISE || undefined,
   authorize: role === undefined ? undefined : hasRoleOfName,
+  server: { tuning: { maxBufferedBytes } },
 } satisfies AllowUndefined<JoinOptions>;
 
 /** Of the processes that PM2 starts for one program, only the first gets a fixed port. */

@@ -198,6 +198,7 @@ for (const kind of SERVER_KINDS)
       for (const send of [
         () => pool.post('/infill', { model: '' }),
         () => pool.post('/completion', {}),
+        () => pool.post('/v1/decisions', { model: 'smol' }),
         () => fetch(`${url}/responses/r1`),
       ]) {
         const response = await send();

@@ -1,8 +1,9 @@
 import type { Readable } from 'node:stream';
 import { getHeapStatistics } from 'node:v8';
 import type { Runtime } from '../../../rpc/runtime.ts';
+import { ThrottledLog } from '../../../rpc/throttled-log.ts';
 import { decompress, readBody, tooLargeError } from '../../http/request-bodies.ts';
-import { RequestMemory } from '../../http/request-memory.ts';
+import { RequestMemory, warnOfFullMemory } from '../../http/request-memory.ts';
 
 /** The body of a request as it arrives. */
 export interface IncomingBody {
@@ -42,23 +43,31 @@ export class BodyMemory {
   constructor(runtime: Runtime, limits: { readonly maxBodyBytes: number; readonly maxBufferedBytes: number }) {
     this.maxParsedBytes = Math.floor(getHeapStatistics().heap_size_limit / 8);
     const budgetBytes = Math.min(this.maxParsedBytes, limits.maxBufferedBytes / 2);
-    this.#smallBodyBudget = new RequestMemory(budgetBytes, runtime.clock);
-    this.#largeBodyBudget = new RequestMemory(budgetBytes, runtime.clock);
-    this.#unknownSizeBudget = new RequestMemory(budgetBytes, runtime.clock);
+    const setting =
+      budgetBytes === this.maxParsedBytes
+        ? 'the heap limit, with --max-old-space-size in NODE_OPTIONS'
+        : 'server.tuning.maxBufferedBytes';
+    const log = new ThrottledLog(runtime);
+    const listener = { onWait: () => warnOfFullMemory(log, setting, budgetBytes) };
+    this.#smallBodyBudget = new RequestMemory(budgetBytes, runtime.clock, listener);
+    this.#largeBodyBudget = new RequestMemory(budgetBytes, runtime.clock, listener);
+    this.#unknownSizeBudget = new RequestMemory(budgetBytes, runtime.clock, listener);
     this.#maxBodyBytes = limits.maxBodyBytes;
     this.#runtime = runtime;
   }
 
   /**
    * Reads and decompresses a body, which counts against a budget until {@link release} is called.
-   * `signal` identifies the request, and aborts when the client disconnects.
+   * `signal` identifies the request, and aborts when the client disconnects. `owner` is the name of
+   * the request's API key.
    * @throws RpcError
    */
-  async read(incoming: IncomingBody, signal: AbortSignal): Promise<Buffer> {
+  async read(incoming: IncomingBody, signal: AbortSignal, owner = ''): Promise<Buffer> {
     const { chunks, length, encoding } = incoming;
     if (length !== undefined && length > this.#maxBodyBytes) throw tooLargeError(this.#maxBodyBytes);
     incoming.sendContinue?.();
-    const readBudget = length === undefined ? this.#budgetForUnknownLength() : this.#budgetFor(length);
+    const readBudget =
+      length === undefined ? this.#budgetForUnknownLength(owner) : this.#budgetFor(length).forOwner(owner);
     const limits = { maxBodyBytes: this.#maxBodyBytes, memory: readBudget, runtime: this.#runtime, length };
     const bufferedBody = await this.#takeBufferedBody(incoming);
     if (bufferedBody !== undefined) await readBudget.addPending(signal, bufferedBody.length);
@@ -67,10 +76,11 @@ export class BodyMemory {
     const decodedBytes =
       /gzip/iu.test(encoding ?? '') && rawBody.length >= 4 ? rawBody.readUInt32LE(rawBody.length - 4) : rawBody.length;
     const chosenBudget = this.#budgetFor(decodedBytes);
-    const { body } = await chosenBudget.activate(signal, () => {
+    const decode = (): { body: Buffer; memoryBytes: number } => {
       const body = decompress(rawBody, encoding, this.#maxBodyBytes);
       return { body, memoryBytes: body.length + REQUEST_OVERHEAD_BYTES };
-    });
+    };
+    const { body } = await chosenBudget.activate(signal, decode, { owner, bodyBytes: decodedBytes });
     for (const otherBudget of [this.#smallBodyBudget, this.#largeBodyBudget, this.#unknownSizeBudget])
       if (otherBudget !== chosenBudget) otherBudget.release(signal);
     return body;
@@ -95,7 +105,7 @@ export class BodyMemory {
     return buffer.readableLength === length ? (buffer.read(length) as Buffer) : undefined;
   }
 
-  #budgetForUnknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {
+  #budgetForUnknownLength(owner: string): Pick<RequestMemory, 'addPending' | 'release'> {
     let totalBytes = 0;
     return {
       addPending: (signal, bytes) => {
@@ -103,6 +113,7 @@ export class BodyMemory {
         return (totalBytes <= SMALL_BODY_BYTES ? this.#unknownSizeBudget : this.#largeBodyBudget).addPending(
           signal,
           bytes,
+          owner,
         );
       },
       release: (signal) => this.release(signal),

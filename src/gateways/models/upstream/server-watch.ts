@@ -246,9 +246,9 @@ export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
 const NOT_CHECKED_YET = 'The model server has not answered yet';
 /**
- * The `owned_by` values of llama.cpp, vLLM and SGLang, which can all continue a final assistant
- * message.
+ * The `owned_by` values of llama.cpp and SGLang, which can continue a final assistant message. vLLM
+ * can do so only with some models.
  */
-const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
+const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'sglang'];
 const POLL_INTERVAL_MS = 1_000;
 export const SILENT_AFTER_MS = 10_000;

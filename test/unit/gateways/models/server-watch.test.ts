@@ -42,6 +42,10 @@ describe('the watch of a server', () => {
     assert.equal(seen.state?.isSilent, false);
   });
 
+  it('does not assume that vLLM can continue a message', async () => {
+    assert.equal((await watched()).seen.state?.canContinueMessage, false);
+  });
+
   it('reports no change for the fields that differ in each list of vLLM', async () => {
     const { network, upstream, seen } = await watched();
     const { state } = seen;

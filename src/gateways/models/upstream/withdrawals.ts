@@ -1,0 +1,79 @@
+import type { Clock } from '../../../base/interfaces/environment.ts';
+import type { UpstreamCall } from './upstream-call.ts';
+
+/** What a gateway knows about a request to one of its own servers. A sidecar knows neither fact. */
+export interface Alternatives {
+  readonly isIdempotent: boolean;
+  /** Whether another server is ready for the request. */
+  hasOtherServer(): boolean;
+}
+
+interface ServerSigns {
+  /** See `ServerState.isSilent`. */
+  readonly isSilent: boolean;
+  readonly acceptsConnections: boolean;
+}
+
+type WatchedCall = Pick<UpstreamCall, 'delivery' | 'withdraw'>;
+
+interface Watch {
+  readonly alternatives: Alternatives | undefined;
+  readonly wasSilent: boolean;
+  checkCount: number;
+}
+
+/**
+ * Takes requests away from a model server that accepts no connections, as when its machine has
+ * vanished. The kernel would keep trying for minutes. The server is not marked as unreachable,
+ * because a sole server that is slow to accept must still get its requests.
+ */
+export class Withdrawals {
+  readonly #clock: Clock;
+  readonly #readSigns: () => ServerSigns;
+  readonly #watchesByCall = new Map<WatchedCall, Watch>();
+  #isScheduled = false;
+
+  constructor(clock: Clock, readSigns: () => ServerSigns) {
+    this.#clock = clock;
+    this.#readSigns = readSigns;
+  }
+
+  add(call: WatchedCall, alternatives: Alternatives | undefined): void {
+    this.#watchesByCall.set(call, { alternatives, wasSilent: this.#readSigns().isSilent, checkCount: 0 });
+    this.#scheduleCheck();
+  }
+
+  delete(call: WatchedCall): void {
+    this.#watchesByCall.delete(call);
+  }
+
+  #scheduleCheck(): void {
+    if (this.#isScheduled || this.#watchesByCall.size === 0) return;
+    this.#isScheduled = true;
+    this.#clock.schedule(CHECK_INTERVAL_MS, () => this.#check(), { unref: true });
+  }
+
+  #check(): void {
+    for (const [call, watch] of [...this.#watchesByCall]) {
+      // Checks are counted instead of time, so that a blocked event loop does not count.
+      if (++watch.checkCount < PATIENT_CHECKS) continue;
+      if (call.delivery === 'sent') this.delete(call);
+      else if (this.#shouldLeave(call, watch)) call.withdraw();
+    }
+    this.#isScheduled = false;
+    this.#scheduleCheck();
+  }
+
+  #shouldLeave({ delivery }: WatchedCall, { alternatives, wasSilent }: Watch): boolean {
+    const { isSilent, acceptsConnections } = this.#readSigns();
+    // A gateway chooses a silent server only if it has no other. So a sidecar refuses a request when
+    // its server falls silent, and keeps the request if the gateway sends it again.
+    if (alternatives === undefined) return delivery === 'unsent' && isSilent && !wasSilent;
+    const mayRunElsewhere = delivery === 'unsent' || (alternatives.isIdempotent && isSilent && !acceptsConnections);
+    return mayRunElsewhere && alternatives.hasOtherServer();
+  }
+}
+
+const CHECK_INTERVAL_MS = 250;
+/** About 1.5 s, which lets TCP repeat a lost SYN once, after its initial timeout of 1 s (RFC 6298, 2.1). */
+const PATIENT_CHECKS = 7;

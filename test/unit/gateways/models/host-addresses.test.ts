@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict';
+import dns from 'node:dns';
+import { describe, it } from 'node:test';
+import { HostAddresses } from '../../../../src/gateways/models/upstream/host-addresses.ts';
+import { TestNetwork } from '../../../../src/testing.ts';
+
+/** Each lookup takes the next of the `answers`: addresses or an error's code, and a delay. */
+function start(t, ...answers) {
+  const network = new TestNetwork();
+  const { mock } = t.mock.method(dns, 'lookup', (_host, _options, done) => {
+    const [answer, ms = 1] = answers.shift();
+    const addresses = answer.split(' ').map((address) => ({ address, family: address.includes(':') ? 6 : 4 }));
+    network.clock.schedule(ms, () => (answer.startsWith('E') ? done({ code: answer }) : done(null, addresses)));
+  });
+  const { lookup } = new HostAddresses(network.clock);
+  const findOne = () =>
+    new Promise((resolve) => lookup('gpu', {}, (error, address) => resolve(error?.code ?? address)));
+  const find = async (count = 1, limitMs = 101) =>
+    (await network.run(Promise.all(Array.from({ length: count }, findOne)), limitMs)).join(' ');
+  return { network, find, mock };
+}
+
+describe("the addresses of a model server's name", () => {
+  it('come from a lookup for each connection, even for simultaneous connections', async (t) => {
+    assert.equal(await start(t, ['a'], ['b'], ['c']).find(3), 'a b c');
+  });
+
+  it('are the previous ones while DNS fails, in rotation within their IP version', async (t) => {
+    const { find } = start(t, ['a b ::1'], ...Array(4).fill(['EAI_AGAIN']), ['c']);
+    assert.deepEqual([await find(), await find(4), await find()], ['a', 'a b a b', 'c']);
+  });
+
+  it('are the previous ones while a lookup is overdue, and no second lookup starts', async (t) => {
+    const { network, find, mock } = start(t, ['a'], ['EAI_AGAIN', 10_000], ['b']);
+    assert.deepEqual([await find(), await find(3), await find(2, 1)], ['a', 'a a a', 'a a']);
+    await network.advance(10_000);
+    assert.equal(mock.callCount(), 2);
+    assert.equal(await find(), 'b');
+  });
+
+  it('are forgotten when the name no longer exists', async (t) => {
+    const { find } = start(t, ['a'], ['ENOTFOUND'], ['EAI_AGAIN']);
+    assert.deepEqual([await find(), await find(), await find()], ['a', 'ENOTFOUND', 'EAI_AGAIN']);
+  });
+
+  it('are awaited if none is known yet', async (t) => {
+    assert.equal(await start(t, ['a', 3_000]).find(2, 3_001), 'a a');
+  });
+});
