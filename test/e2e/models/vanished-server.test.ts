@@ -64,6 +64,13 @@ describe('a model server that accepts no connections', {
     });
   }
 
+  it('keeps a chat that the other server has failed', async (t) => {
+    const { pool, vanish, chat, recover } = await start(t, 'direct');
+    await pool.server('other', {}, { override: (response) => response.writeHead(500).end('{}') });
+    await vanish();
+    assert.equal((await Promise.all([chat(), sleep(10_000).then(recover)]))[0], '200 remote');
+  });
+
   it('loses the chats that were written to its idle connections', async (t) => {
     const { pool, vanish, chat, chats } = await start(t, 'direct');
     for (let round = 0; round < 8; round++) await chat().then(() => sleep(300));

@@ -5,13 +5,15 @@ import { waitFor } from '../../../base/util/wait.ts';
 
 /**
  * Looks up a model server's host name for each connection, and uses the previous addresses while DNS
- * is slow or fails ("serve stale", RFC 8767). A working DNS is always asked, so that a server that has
- * moved is followed at once.
+ * is slow or fails ("serve stale", RFC 8767). While DNS answers in time, a server that has moved is
+ * followed at once.
  *
  * Node.js runs only two lookups at a time, so the lookups of a name that gets no answer could hold up
  * all other names. Therefore a server has at most one lookup running.
  */
 export class HostAddresses {
+  /** How often an overdue answer has shown that the addresses in use were outdated. */
+  lateMoveCount = 0;
   readonly #clock: Clock;
   /** The latest answer. An error replaces addresses only if it says that the name does not exist. */
   #answer: LookupAddress[] | Error | undefined;
@@ -49,9 +51,15 @@ export class HostAddresses {
     return undefined;
   }
 
+  #hasMovedTo(addresses: readonly LookupAddress[]): boolean {
+    const current = new Set(addresses.map(({ address }) => address));
+    return Array.isArray(this.#answer) && !this.#answer.some(({ address }) => current.has(address));
+  }
+
   #askSystem(host: string, options: LookupOptions): Promise<LookupAddress[] | undefined> {
     return new Promise((resolve) =>
       dns.lookup(host, { ...options, all: true }, (error, addresses) => {
+        if (!error && this.#isOverdue && this.#hasMovedTo(addresses)) this.lateMoveCount++;
         // If the name no longer exists, its former address may belong to another program.
         if (!error || error.code === 'ENOTFOUND' || !Array.isArray(this.#answer)) this.#answer = error ?? addresses;
         resolve(error ? undefined : addresses);

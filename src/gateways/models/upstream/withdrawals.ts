@@ -12,13 +12,15 @@ interface ServerSigns {
   /** See `ServerState.isSilent`. */
   readonly isSilent: boolean;
   readonly acceptsConnections: boolean;
+  /** See `HostAddresses.lateMoveCount`. */
+  readonly lateMoveCount: number;
 }
 
 type WatchedCall = Pick<UpstreamCall, 'delivery' | 'withdraw'>;
 
 interface Watch {
   readonly alternatives: Alternatives | undefined;
-  readonly wasSilent: boolean;
+  readonly atStart: ServerSigns;
   checkCount: number;
 }
 
@@ -39,7 +41,7 @@ export class Withdrawals {
   }
 
   add(call: WatchedCall, alternatives: Alternatives | undefined): void {
-    this.#watchesByCall.set(call, { alternatives, wasSilent: this.#readSigns().isSilent, checkCount: 0 });
+    this.#watchesByCall.set(call, { alternatives, atStart: this.#readSigns(), checkCount: 0 });
     this.#scheduleCheck();
   }
 
@@ -64,11 +66,13 @@ export class Withdrawals {
     this.#scheduleCheck();
   }
 
-  #shouldLeave({ delivery }: WatchedCall, { alternatives, wasSilent }: Watch): boolean {
-    const { isSilent, acceptsConnections } = this.#readSigns();
+  #shouldLeave({ delivery }: WatchedCall, { alternatives, atStart }: Watch): boolean {
+    const { isSilent, acceptsConnections, lateMoveCount } = this.#readSigns();
+    // The request may be connecting to an outdated address. Its next attempt gets the new one.
+    if (delivery === 'unsent' && lateMoveCount !== atStart.lateMoveCount) return true;
     // A gateway chooses a silent server only if it has no other. So a sidecar refuses a request when
     // its server falls silent, and keeps the request if the gateway sends it again.
-    if (alternatives === undefined) return delivery === 'unsent' && isSilent && !wasSilent;
+    if (alternatives === undefined) return delivery === 'unsent' && isSilent && !atStart.isSilent;
     const mayRunElsewhere = delivery === 'unsent' || (alternatives.isIdempotent && isSilent && !acceptsConnections);
     return mayRunElsewhere && alternatives.hasOtherServer();
   }

@@ -12,12 +12,13 @@ function start(t, ...answers) {
     const addresses = answer.split(' ').map((address) => ({ address, family: address.includes(':') ? 6 : 4 }));
     network.clock.schedule(ms, () => (answer.startsWith('E') ? done({ code: answer }) : done(null, addresses)));
   });
-  const { lookup } = new HostAddresses(network.clock);
+  const addresses = new HostAddresses(network.clock);
+  const { lookup } = addresses;
   const findOne = () =>
     new Promise((resolve) => lookup('gpu', {}, (error, address) => resolve(error?.code ?? address)));
   const find = async (count = 1, limitMs = 101) =>
     (await network.run(Promise.all(Array.from({ length: count }, findOne)), limitMs)).join(' ');
-  return { network, find, mock };
+  return { network, find, mock, addresses };
 }
 
 describe("the addresses of a model server's name", () => {
@@ -41,6 +42,14 @@ describe("the addresses of a model server's name", () => {
   it('are forgotten when the name no longer exists', async (t) => {
     const { find } = start(t, ['a'], ['ENOTFOUND'], ['EAI_AGAIN']);
     assert.deepEqual([await find(), await find(), await find()], ['a', 'ENOTFOUND', 'EAI_AGAIN']);
+  });
+
+  it('count as outdated when an overdue answer has none of them', async (t) => {
+    const { network, find, addresses } = start(t, ['a'], ['b'], ['b c', 150], ['d', 150]);
+    for (const expected of [0, 0, 0, 1]) {
+      await find().then(() => network.advance(100));
+      assert.equal(addresses.lateMoveCount, expected);
+    }
   });
 
   it('are awaited if none is known yet', async (t) => {

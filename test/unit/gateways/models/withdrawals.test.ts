@@ -8,6 +8,7 @@ const CASES = {
   'an unsent request leaves even if it is not idempotent': [{ isIdempotent: false }, 1_750],
   'an unsent request stays at the sole server': [{ otherAt: 60_000 }, undefined],
   'an unsent request leaves when another server becomes ready': [{ silentAt: 0, otherAt: 15_000 }, 15_000],
+  'an unsent request leaves an address that DNS has since replaced': [{ otherAt: 60_000, movedAt: 150 }, 1_750],
   'a sent request stays': [{ delivery: 'sent' }, undefined],
   'a request on a reused connection leaves once the server is silent': [{ delivery: 'unconfirmed' }, 10_000],
   'a request on a reused connection stays if it is not idempotent': [
@@ -36,6 +37,7 @@ describe('at a model server that accepts no connections', () => {
       const startedAt = network.clock.now();
       const elapsedMs = () => network.clock.now() - startedAt;
       const withdrawals = new Withdrawals(network.clock, () => ({
+        lateMoveCount: Number(elapsedMs() >= scene.movedAt),
         isSilent: elapsedMs() >= silentAt,
         acceptsConnections,
       }));
