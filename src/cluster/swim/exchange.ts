@@ -429,3 +429,6 @@ export const MAX_TAGS_ASKED = 64;
 
 /** The maximum encoded size of a record, not counting the contents of its strings. */
 const RECORD_FIXED_BYTES = 24;
+
+/** How long a node waits for a seed's reply once the two are connected. */
+export const SEED_REPLY_TIMEOUT_MS = 20_000;

@@ -33,6 +33,12 @@ export interface Member extends Mutable<HeldTags> {
   lastContactMs: number | undefined;
   /** When a call or a response last arrived from the member over the reliable transport. */
   lastCallMs: number | undefined;
+  /**
+   * Until when the member may still be waiting for its seed's reply. Such a node lacks the gossip key,
+   * so it can neither respond to a ping nor refute a suspicion. Undefined once the local node has heard
+   * gossip from this instance.
+   */
+  joiningUntilMs: number | undefined;
   stateSinceMs: number;
   /**
    * Whether subscribers have received `nodeJoined` for this member, so that `nodes()` lists it. For
@@ -71,6 +77,7 @@ export function createMember(
     loadAtMs: undefined,
     lastContactMs: undefined,
     lastCallMs: undefined,
+    joiningUntilMs: undefined,
     stateSinceMs: options.nowMs,
     isAnnounced: false,
     isLocal: options.isLocal,
@@ -78,6 +85,12 @@ export function createMember(
     toldMs: undefined,
     position: -1,
   };
+}
+
+/** Records a datagram, a sync or a join reply from a member, which shows that it has the gossip key. */
+export function recordGossipFrom(member: Member, now: number): void {
+  member.lastContactMs = now;
+  member.joiningUntilMs = undefined;
 }
 
 /** Returns the snapshot of a member that is passed to the application. */

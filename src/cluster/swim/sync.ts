@@ -11,7 +11,7 @@ import {
   type SyncRequest,
 } from './exchange.ts';
 import type { LocalNode } from './local-node.ts';
-import { hasAddress, type Member, toRecord } from './member.ts';
+import { hasAddress, type Member, recordGossipFrom, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts';
 
 /**
@@ -180,7 +180,7 @@ export class Sync {
 
   #recordContact(sender: MemberRecord, now: number): void {
     const member = this.#context.table.get(sender.nodeId);
-    if (member !== undefined && member.epoch === sender.epoch) member.lastContactMs = now;
+    if (member !== undefined && member.epoch === sender.epoch) recordGossipFrom(member, now);
   }
 }
 

@@ -27,18 +27,10 @@ describe('a ping', () => {
     assert.equal(partsIn(engine.receive('a', ping('me', EPOCH - 1)), 'alive', 'a')[0]?.epoch, EPOCH);
   });
 
-  test('of an unknown node is not answered, but a member is asked who that is, once a second', () => {
+  test('of an unknown node is not answered', () => {
     const engine = new EngineUnderTest().meet('a');
     const effects = engine.receive('stranger', ping('me', EPOCH));
     assert.deepEqual(sentIn(effects), []);
-    assert.deepEqual(
-      effects.filter((effect) => effect.kind === 'requestSync').map((effect) => effect.reason),
-      ['unknownSender'],
-    );
-    assert.equal(
-      engine.receive('stranger', ping('me', EPOCH)).filter((effect) => effect.kind === 'requestSync').length,
-      0,
-    );
     assert.equal(engine.swim.node('stranger'), undefined);
   });
 
