@@ -4,7 +4,15 @@ import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, 
 import { resolve } from 'node:path';
 import { build } from 'esbuild';
 import { buildIfChanged } from './build-stamp.mjs';
-import { bundle, COMMAND_ENTRIES, LIBRARY_ENTRIES, OPTIONS, withoutComments } from './bundle.mjs';
+import {
+  BROWSER_ENTRY,
+  bundle,
+  bundleForPages,
+  COMMAND_ENTRIES,
+  LIBRARY_ENTRIES,
+  OPTIONS,
+  withoutComments,
+} from './bundle.mjs';
 
 await buildIfChanged(async () => {
   rmSync('dist', { recursive: true, force: true });
@@ -23,7 +31,7 @@ await buildIfChanged(async () => {
  */
 async function writeCommonJs() {
   // The parser of the generator exists only as ES modules.
-  const bundled = LIBRARY_ENTRIES.filter((name) => name !== 'codegen');
+  const bundled = LIBRARY_ENTRIES.filter((name) => name !== 'codegen' && name !== BROWSER_ENTRY);
   const { outputFiles } = await build({
     ...OPTIONS,
     // Each entry runs when it is first required: that of OpenTelemetry fails without its optional package.
@@ -42,7 +50,8 @@ async function writeCommonJs() {
   writeFileSync('dist/commonjs/all.cjs', `'use strict';\n${await withoutComments(outputFiles[0].text)}`);
   for (const name of LIBRARY_ENTRIES) {
     const module = bundled.includes(name) ? `require('./all.cjs').${name}()` : `require('../${name}.js')`;
-    writeFileSync(`dist/commonjs/${name}.cjs`, `module.exports = ${module};\n`);
+    const code = name === BROWSER_ENTRY ? await bundleForPages('cjs') : `module.exports = ${module};\n`;
+    writeFileSync(`dist/commonjs/${name}.cjs`, code);
     // These are the types of the ES modules, which TypeScript does not let CommonJS import with `module: node16`.
     writeFileSync(`dist/commonjs/${name}.d.cts`, `// @ts-ignore\nexport * from '../${name}.js';\n`);
   }

@@ -4,6 +4,8 @@
  *
  * @packageDocumentation
  */
+// Generated clients are disposable, and a web page that imports their types has no `@types/node`.
+/// <reference lib="esnext.disposable" preserve="true" />
 import './deprecated/rpc.ts';
 
 export { RpcError } from './base/errors/rpc-error.ts';

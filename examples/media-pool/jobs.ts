@@ -4,7 +4,7 @@ import { createReadStream, existsSync, openAsBlob } from 'node:fs';
 import { appendFile, rm, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import { RpcError } from 'rpcnet';
-import type { JobsHandler } from './generated/jobs/index.ts';
+import { type JobsHandler, jobsError } from './generated/jobs/index.ts';
 import type { MediaClient } from './generated/media/index.ts';
 
 export function jobsHandler(folder: string, media: MediaClient, pool: typeof fetch): JobsHandler {
@@ -26,7 +26,7 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
       } catch (thrown) {
         // The error of another call would reach the page as INTERNAL. This one is about the user's file.
         const { code, message } = RpcError.from(thrown);
-        throw code === 'INVALID_ARGUMENT' ? new RpcError(code, message) : thrown;
+        throw code === 'INVALID_ARGUMENT' ? jobsError({ reason: message }) : thrown;
       } finally {
         await rm(upload, { force: true });
         setTimeout(() => void rm(result, { force: true }), 3_600_000).unref();

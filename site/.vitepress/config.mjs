@@ -33,7 +33,7 @@ const guide = [
     'docs/server-and-client',
   ]),
   group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/state', 'docs/failures', 'docs/membership']),
-  group('Serve HTTP', ['docs/http', 'docs/models', 'docs/files', 'docs/python-workers', 'docs/bullmq']),
+  group('Serve HTTP', ['docs/http', 'docs/browser', 'docs/models', 'docs/files', 'docs/python-workers', 'docs/bullmq']),
   group('Go to production', [
     'docs/certificates',
     'docs/deployment',
@@ -55,9 +55,17 @@ const internals = group(
   ['README', ...listed].map((page) => posix.join('docs/internals', page)),
 );
 
-const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map(
-  (name) => `rpcnet${name}`,
-);
+const entries = [
+  '',
+  '/cluster',
+  '/http',
+  '/browser',
+  '/models',
+  '/testing',
+  '/admin',
+  '/opentelemetry',
+  '/codegen',
+].map((name) => `rpcnet${name}`);
 
 export default {
   title: 'RpcNet',

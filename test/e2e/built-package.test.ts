@@ -12,6 +12,7 @@ describe('the built package', () => {
     '',
     '/cluster',
     '/http',
+    '/browser',
     '/models',
     '/admin',
     '/opentelemetry',

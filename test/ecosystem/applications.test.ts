@@ -12,6 +12,7 @@ import { ReadmeProject, type RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { generatorProject, writeIn } from '../support/generator-project.ts';
 import { filesOf } from '../support/manual-files.ts';
+import { packInto } from '../support/packed-package.ts';
 import { codeBlocks, printedCommands, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { needs, shell, TOOLS } from './shell.ts';
 
@@ -44,6 +45,19 @@ const NEXT_FILES = {
   'app/all/page.js': `import { act } from './action'; import { count } from './entries';
     export const dynamic = 'force-dynamic';
     export default () => <form action={act}>{count() + ' entries'}</form>;`,
+  'app/typed/page.tsx': `'use client';
+    import { useEffect, useState } from 'react';
+    import { httpClient } from 'rpcnet/browser';
+    import type { greetingMethods } from '@/generated/greeting/index';
+    export default function Page() {
+      const [text, setText] = useState('');
+      useEffect(() => void httpClient<typeof greetingMethods>('/typed').call('greet', { name: 'Ben' }).then(setText), []);
+      return <p>{text}</p>;
+    }`,
+  'app/typed/greet/route.js': `import { HttpGateway } from 'rpcnet/http';
+    import { greetingMethods, greetingService } from '@/generated/greeting/index';
+    const gateway = new HttpGateway(greetingService({ greet: (name) => 'Hi, ' + name }));
+    export const POST = gateway.routes('/typed', greetingMethods, { greet: true }).fetch;`,
   'app/member/route.js': `import { joinCluster } from 'rpcnet/cluster'; import { count } from '../all/entries';
     export async function POST(request) {
       await (await joinCluster({ listen: '127.0.0.1:0', identity: await request.text(), closeOnSignal: false })).close();
@@ -96,14 +110,28 @@ describe('the applications of the manual', () => {
     );
   });
 
-  it('a package of a monorepo exports the client', async () => {
+  it('a package of a pnpm workspace exports the client, and uses the RpcNet of the root', async () => {
     const [manifest = '', tsconfig = ''] = codeBlocks(section('A monorepo'), 'json');
-    writeIn(project.folder, 'contract/package.json', manifest);
-    writeIn(project.folder, 'contract/tsconfig.json', tsconfig);
-    await project.run('cd contract && mkdir src && cp ../greeting.rpc.* src && npm run build');
-    await project.run('mkdir node_modules/@acme && ln -s ../../contract node_modules/@acme');
-    await project.run("sed 's|./generated/greeting/index.js|@acme/contract/greeting|' hello.ts > shared.ts");
-    assert.equal(await project.run('node --import tsx shared.ts'), 'Hello, Ada!\n');
+    const fromProject = (name: string): string => readFileSync(`${project.folder}/${name}`, 'utf8');
+    const root = generatorProject({
+      'package.json': '{ "private": true }',
+      'pnpm-workspace.yaml': 'packages:\n  - packages/*\n',
+      'packages/contract/package.json': manifest,
+      'packages/contract/tsconfig.json': tsconfig,
+      'packages/contract/src/greeting.rpc.ts': fromProject('greeting.rpc.ts'),
+      'packages/app/package.json': '{ "type": "module", "dependencies": { "@acme/contract": "workspace:*" } }',
+      'packages/app/pool.ts': fromProject('pool.ts').replace("'certs'", "'../../certs'"),
+      'packages/app/hello.ts': fromProject('hello.ts').replace(
+        './generated/greeting/index.js',
+        '@acme/contract/greeting',
+      ),
+    });
+    const pnpm = `${TOOLS}/.bin/pnpm --config.store-dir=${root}/store`;
+    shell(`${pnpm} add -w ${packInto(root)} typescript@6 @types/node@20 && ${pnpm} install && ${pnpm} -r build`, root);
+    shell(`cp -r ${project.folder}/certs .`, root);
+    const hello = `cd ${root}/packages/app && node --import ${import.meta.resolve('tsx')} hello.ts`;
+    assert.equal(await project.run(hello), 'Hello, Ada!\n');
+    assert.deepEqual(readdirSync(`${root}/node_modules/.pnpm`).filter((name) => name.startsWith('rpcnet@')).length, 1);
   });
 
   for (const file of ['express.ts', 'nest.ts']) {
@@ -174,6 +202,10 @@ describe('the applications of the manual', () => {
       await output.getByText(/end|failed/).waitFor();
       assert.equal(await output.textContent(), `You asked: ${PROMPT} ${PROMPT} end`);
       assert.equal(generating().length, 2);
+
+      // A client component with rpcnet/browser.
+      await page.goto(`${url}/typed`);
+      await page.getByText('Hi, Ben').waitFor();
     },
   );
 });

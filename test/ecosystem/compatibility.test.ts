@@ -80,21 +80,42 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     }),
   'Fastify and Hono'() {
     const printed = runSnippet(`
+      import { AsyncLocalStorage } from 'node:async_hooks';
       import { once } from 'node:events';
       import { createServer } from 'node:http';
+      import { defineService, RpcError, stream } from 'rpcnet';
       import { HttpGateway, oneAtATime } from 'rpcnet/http';
-      import { greetingMethods, greetingService } from './dist/generated/greeting/index.js';
-      const gateway = new HttpGateway(greetingService({ greet: (name) => 'Hello, ' + name })).route('/inference/greet', greetingMethods.greet);
-      const [{ Hono }, Fastify] = [tool('hono'), tool('fastify')];
+      const text = { '~standard': { version: 1, validate: (value) => ({ value }) } };
+      const inference = defineService('Inference', { complete: { input: text, output: text }, watch: { output: stream(text) } });
+      const inferenceMethods = inference.methods;
+      const gateway = new HttpGateway(inference.implement({
+        complete: (prompt, { metadata }) => metadata.user ?? prompt,
+        async *watch({ signal }) { yield 'open'; await once(signal, 'abort'); },
+      })).routes('', inferenceMethods, { complete: true, watch: true });
+      const { Hono } = tool('hono');
+      const Fastify = (options) => tool('fastify')(options).addHook('onRequest', async (request) => {
+        request.user = request.headers.user && { id: request.headers.user };
+      });
       const { getRequestListener } = tool('@hono/node-server');
       ${snippetOf('docs/http.md', 'Frameworks')}
+      const pino = () => fastify.log;
+      ${snippetOf('docs/operating.md', 'Logs')}
+      logger.warn('through pino', { field: 1 });
       await once(hono.listen(0, '127.0.0.1'), 'listening');
       const urls = ['http://127.0.0.1:' + hono.address().port, await fastify.listen({ host: '127.0.0.1', port: 0 })];
-      const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"name":"Ada"}' };
-      for (const url of urls) console.log(await (await fetch(url + '/inference/greet', request)).json());
+      const post = (url, value, headers) =>
+        fetch(url, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(value) });
+      const seen = [];
+      for (const url of urls) for (const value of ['Ada', '"To be"']) seen.push(await (await post(url + '/complete', value)).json());
+      const asUser = async (user) => (await post(urls[1] + '/my/complete', 'a', { user })).json();
+      seen.push(...(await Promise.all(['ben', 'cleo'].map(asUser))), (await asUser('')).code);
+      const open = await post(urls[1] + '/watch', {});
       hono.close();
-      await fastify.close();`);
-    assert.equal(printed, 'Hello, Ada\nHello, Ada\n');
+      await fastify.close();
+      console.log(JSON.stringify([...seen, /event: error/.test(await open.text())]));`);
+    assert.match(printed, /"field":1,"msg":"through pino"/);
+    const expected = ['Ada', '"To be"', 'Ada', '"To be"', 'ben', 'cleo', 'UNAUTHENTICATED', true];
+    assert.ok(printed.includes(JSON.stringify(expected)), printed);
   },
   'pino and winston'() {
     const printed = runSnippet(`

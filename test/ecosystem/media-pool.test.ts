@@ -9,7 +9,7 @@ import { type Browser, chromium, type Page } from 'playwright-core';
 import { RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
-import { needs, shell } from './shell.ts';
+import { needs, shell, TOOLS } from './shell.ts';
 
 const EXAMPLE = join(REPOSITORY, 'examples/media-pool');
 const RPCNET = `node ${join(REPOSITORY, 'dist/cli/rpcnet.js')}`;
@@ -52,10 +52,13 @@ describe('examples/media-pool', {
   before(async () => {
     shell(`${RPCNET} certs`, folder);
     shell(`ffmpeg -f lavfi -i testsrc=rate=25 -f lavfi -i sine -t ${FRAMES / 25} -preset ultrafast film.mp4`, folder);
-    const [http, seed, python] = await freePorts(3);
-    url = `http://127.0.0.1:${http}`;
+    const [http, seed, python, web] = await freePorts(4);
+    url = `http://127.0.0.1:${web}`;
+    const vite = (command) => `${TOOLS}/.bin/vite ${command} ${EXAMPLE}/page --outDir ${folder}/page`;
+    shell(vite('build'));
+    await start('vite', `env GATEWAY=http://127.0.0.1:${http} ${vite('preview')} --port ${web}`, 'Local');
     const node = `node --import ${import.meta.resolve('tsx')} ${EXAMPLE}`;
-    await start('gateway', `${node}/gateway.ts ${http} 127.0.0.1:${seed}`, 'Open');
+    await start('gateway', `${node}/gateway.ts ${http} 127.0.0.1:${seed}`, 'listening');
     await start(
       'python',
       `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`,
@@ -88,7 +91,9 @@ describe('examples/media-pool', {
 
   it('shows what ffmpeg says of a file that is no video', async () => {
     writeFileSync(join(folder, 'text.mp4'), 'no video');
-    await (await submit('mp4', 'text.mp4')).getByText(/ffmpeg made no mp4: .*Invalid data/).waitFor();
+    await (await submit('mp4', 'text.mp4'))
+      .getByText(/Choose another file. ffmpeg made no mp4: .*Invalid data/)
+      .waitFor();
   });
 
   it('delivers every frame when the worker is killed during the job', async () => {

@@ -77,5 +77,6 @@ export const ENTRIES = [
   ['rpcnet/admin', 'admin.d.ts'],
   ['rpcnet/opentelemetry', 'opentelemetry.d.ts'],
   ['rpcnet/http', 'http.d.ts'],
+  ['rpcnet/browser', 'browser.d.ts'],
   ['rpcnet/testing', 'testing.d.ts'],
 ] as const;

@@ -44,8 +44,8 @@ const calculatorShapes: readonly string[] = [
 
 /** The methods of CalculatorService, as client and server know them. */
 export const calculatorMethods: {
-  readonly divide: MethodDescriptor<DivideParameters, number>;
-  readonly squareRoot: MethodDescriptor<SquareRootParameters, number>;
+  readonly divide: MethodDescriptor<DivideParameters, number> & { readonly '~kind'?: 'unary' };
+  readonly squareRoot: MethodDescriptor<SquareRootParameters, number> & { readonly '~kind'?: 'unary' };
 } = {
   divide: {
     name: 'CalculatorService.divide',

@@ -16,8 +16,8 @@ import {
 
 /** The methods of EchoService, as client and server know them. */
 export const echoMethods: {
-  readonly echoText: MethodDescriptor<EchoTextParameters, string>;
-  readonly echoBytes: MethodDescriptor<EchoBytesParameters, Uint8Array>;
+  readonly echoText: MethodDescriptor<EchoTextParameters, string> & { readonly '~kind'?: 'unary' };
+  readonly echoBytes: MethodDescriptor<EchoBytesParameters, Uint8Array> & { readonly '~kind'?: 'unary' };
 } = {
   echoText: {
     name: 'EchoService.echoText',

@@ -36,8 +36,8 @@ const filesShapes: readonly string[] = [
 
 /** The methods of FilesService, as client and server know them. */
 export const filesMethods: {
-  readonly upload: MethodDescriptor<Uint8Array, Progress>;
-  readonly download: MethodDescriptor<DownloadParameters, Uint8Array>;
+  readonly upload: MethodDescriptor<Uint8Array, Progress> & { readonly '~kind'?: 'bidirectional' };
+  readonly download: MethodDescriptor<DownloadParameters, Uint8Array> & { readonly '~kind'?: 'serverStreaming' };
 } = {
   upload: {
     name: 'FilesService.upload',

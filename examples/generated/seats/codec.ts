@@ -16,7 +16,7 @@ import {
 
 /** The methods of SeatsService, as client and server know them. */
 export const seatsMethods: {
-  readonly buy: MethodDescriptor<BuyParameters, number>;
+  readonly buy: MethodDescriptor<BuyParameters, number> & { readonly '~kind'?: 'unary' };
 } = {
   buy: {
     name: 'SeatsService.buy',

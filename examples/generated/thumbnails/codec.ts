@@ -14,7 +14,7 @@ import {
 
 /** The methods of ThumbnailsService, as client and server know them. */
 export const thumbnailsMethods: {
-  readonly make: MethodDescriptor<MakeParameters, string>;
+  readonly make: MethodDescriptor<MakeParameters, string> & { readonly '~kind'?: 'unary' };
 } = {
   make: {
     name: 'ThumbnailsService.make',

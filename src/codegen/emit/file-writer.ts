@@ -24,7 +24,8 @@ export interface ImportOptions {
   readonly importExtension: ImportExtension;
   /**
    * Emits the code that version 0.3.0 generated, which `--check` also accepts. In that code,
-   * options do not allow `undefined`, and clients do not validate their channel.
+   * options do not allow `undefined`, clients do not validate their channel, and the types of
+   * methods do not name their kinds. Its `codec.ts` is the same as that of versions up to 0.6.0.
    */
   readonly isLegacy?: boolean;
 }

@@ -37,6 +37,11 @@ export class JsonMethod<TRequest, TResponse> {
     this.#readSchemaJson = isDefineServiceType(schema.request) ? schemaJsonReader(schema) : undefined;
   }
 
+  /** The JSON that stands for a request of `undefined`. Generated methods always take an object. */
+  get undefinedRequest(): unknown {
+    return this.#readSchemaJson === undefined ? {} : undefined;
+  }
+
   /**
    * Converts JSON from a client into a validated request.
    * @throws RpcError `INVALID_ARGUMENT`, with a message that names the invalid field

@@ -11,7 +11,9 @@ import {
   readLayoutType,
   resolveReference,
 } from '../../rpc/wire/type-layout/layout.ts';
+import { PARAMETERS_FIELD } from '../browser/protocol.ts';
 import type { CheckedRequest, JsonMethod } from './json-method.ts';
+import { type ParsedJson, parseBody } from './request-bodies.ts';
 
 type Field = readonly [name: string, value: string];
 
@@ -42,22 +44,35 @@ export class UploadMethod<TRequest, TResponse> {
    * `received` in the result can reject with the same kind of error.
    */
   toParameters(query: Iterable<Field>, form: readonly Field[] | undefined): CheckedRequest<unknown> {
-    const layout: MethodLayout = {
-      ...this.#jsonMethod.layout,
-      request: this.#parametersType ? layoutText(this.#parametersType) : '{}',
-    };
-    const json = form === undefined ? readQuery(query, layout) : readForm(query, form, layout);
-    if (this.#parametersType === undefined) return { request: json, received: json, memoryBytes: 0 };
+    const { json, memoryBytes: jsonBytes } = this.#readJson(query, form);
+    if (this.#parametersType === undefined) return { request: json, received: json, memoryBytes: jsonBytes };
     try {
       const { request, received, memoryBytes } = this.#jsonMethod.toRequest({ $parameters: json });
       const checkedParameters = Promise.resolve(received).then(parametersIn, (error) => refuseParameters(error, form));
       // This prevents an unhandled rejection if the request is refused for another reason before
       // the promise is awaited.
       checkedParameters.catch(() => undefined);
-      return { request: parametersIn(request), received: checkedParameters, memoryBytes };
+      return { request: parametersIn(request), received: checkedParameters, memoryBytes: memoryBytes + jsonBytes };
     } catch (error) {
       return refuseParameters(error, form);
     }
+  }
+
+  /**
+   * A form may hold all parameters as JSON in a single field, because separate fields cannot express
+   * every value. For example, they do not distinguish `null` from the string `null`.
+   */
+  #readJson(query: Iterable<Field>, form: readonly Field[] | undefined): ParsedJson {
+    const [name, text = ''] = form?.length === 1 && [...query].length === 0 ? (form[0] as Field) : [];
+    if (name === PARAMETERS_FIELD) {
+      if (this.#parametersType === undefined) return { json: {}, memoryBytes: 0 };
+      return text === '' ? { json: this.#jsonMethod.undefinedRequest, memoryBytes: 0 } : parseBody(Buffer.from(text));
+    }
+    const layout: MethodLayout = {
+      ...this.#jsonMethod.layout,
+      request: this.#parametersType ? layoutText(this.#parametersType) : '{}',
+    };
+    return { json: form === undefined ? readQuery(query, layout) : readForm(query, form, layout), memoryBytes: 0 };
   }
 }
 

@@ -26,7 +26,7 @@ const computeShapes: readonly string[] = [
 
 /** The methods of ComputeService, as client and server know them. */
 export const computeMethods: {
-  readonly processTask: MethodDescriptor<ProcessTaskParameters, ComputeResult>;
+  readonly processTask: MethodDescriptor<ProcessTaskParameters, ComputeResult> & { readonly '~kind'?: 'unary' };
 } = {
   processTask: {
     name: 'ComputeService.processTask',

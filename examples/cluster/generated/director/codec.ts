@@ -57,7 +57,7 @@ const directorShapes: readonly string[] = [
 
 /** The methods of DirectorService, as client and server know them. */
 export const directorMethods: {
-  readonly getWorker: MethodDescriptor<GetWorkerParameters, WorkerAssignment>;
+  readonly getWorker: MethodDescriptor<GetWorkerParameters, WorkerAssignment> & { readonly '~kind'?: 'unary' };
 } = {
   getWorker: {
     name: 'DirectorService.getWorker',

@@ -29,7 +29,7 @@ const inferenceShapes: readonly string[] = [
 
 /** The methods of InferenceService, as client and server know them. */
 export const inferenceMethods: {
-  readonly generate: MethodDescriptor<PromptRequest, InferenceEvent>;
+  readonly generate: MethodDescriptor<PromptRequest, InferenceEvent> & { readonly '~kind'?: 'bidirectional' };
 } = {
   generate: {
     name: 'InferenceService.generate',

@@ -45,7 +45,7 @@ const greetingShapes: readonly string[] = [
 
 /** The methods of GreetingService, as client and server know them. */
 export const greetingMethods: {
-  readonly greet: MethodDescriptor<GreetParameters, string>;
+  readonly greet: MethodDescriptor<GreetParameters, string> & { readonly '~kind'?: 'unary' };
 } = {
   greet: {
     name: 'GreetingService.greet',

@@ -34,7 +34,7 @@ const inferenceShapes: readonly string[] = [
 
 /** The methods of InferenceService, as client and server know them. */
 export const inferenceMethods: {
-  readonly generate: MethodDescriptor<GenerateParameters, Token>;
+  readonly generate: MethodDescriptor<GenerateParameters, Token> & { readonly '~kind'?: 'serverStreaming' };
 } = {
   generate: {
     name: 'InferenceService.generate',

@@ -43,7 +43,7 @@ const mediaShapes: readonly string[] = [
 
 /** The methods of MediaService, as client and server know them. */
 export const mediaMethods: {
-  readonly convert: MethodDescriptor<{ $parameters?: { format: Format }; $item?: Uint8Array }, Step>;
+  readonly convert: MethodDescriptor<{ $parameters?: { format: Format }; $item?: Uint8Array }, Step> & { readonly '~kind'?: 'bidirectional' };
 } = {
   convert: {
     name: 'MediaService.convert',

@@ -18,9 +18,9 @@ import {
 
 /** The methods of CacheService, as client and server know them. */
 export const cacheMethods: {
-  readonly get: MethodDescriptor<GetParameters, string | undefined>;
-  readonly set: MethodDescriptor<SetParameters, void>;
-  readonly invalidate: MethodDescriptor<InvalidateParameters, number>;
+  readonly get: MethodDescriptor<GetParameters, string | undefined> & { readonly '~kind'?: 'unary' };
+  readonly set: MethodDescriptor<SetParameters, void> & { readonly '~kind'?: 'unary' };
+  readonly invalidate: MethodDescriptor<InvalidateParameters, number> & { readonly '~kind'?: 'unary' };
 } = {
   get: {
     name: 'CacheService.get',

@@ -47,7 +47,7 @@ const inventoryShapes: readonly string[] = [
 
 /** The methods of InventoryService, as client and server know them. */
 export const inventoryMethods: {
-  readonly quote: MethodDescriptor<QuoteParameters, number>;
+  readonly quote: MethodDescriptor<QuoteParameters, number> & { readonly '~kind'?: 'unary' };
 } = {
   quote: {
     name: 'InventoryService.quote',

@@ -55,7 +55,7 @@ const ordersShapes: readonly string[] = [
 
 /** The methods of OrdersService, as client and server know them. */
 export const ordersMethods: {
-  readonly place: MethodDescriptor<PlaceParameters, Order>;
+  readonly place: MethodDescriptor<PlaceParameters, Order> & { readonly '~kind'?: 'unary' };
 } = {
   place: {
     name: 'OrdersService.place',

@@ -47,7 +47,7 @@ const paymentsShapes: readonly string[] = [
 
 /** The methods of PaymentsService, as client and server know them. */
 export const paymentsMethods: {
-  readonly charge: MethodDescriptor<ChargeParameters, string>;
+  readonly charge: MethodDescriptor<ChargeParameters, string> & { readonly '~kind'?: 'unary' };
 } = {
   charge: {
     name: 'PaymentsService.charge',

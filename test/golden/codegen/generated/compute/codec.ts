@@ -59,11 +59,11 @@ const computeShapes: readonly string[] = [
 
 /** The methods of ComputeService, as client and server know them. */
 export const computeMethods: {
-  readonly processTask: MethodDescriptor<ProcessTaskParameters, ComputeResult>;
-  readonly watch: MethodDescriptor<WatchParameters, Progress>;
-  readonly upload: MethodDescriptor<Uint8Array, Progress>;
-  readonly chat: MethodDescriptor<Progress, string>;
-  readonly ping: MethodDescriptor<void, void>;
+  readonly processTask: MethodDescriptor<ProcessTaskParameters, ComputeResult> & { readonly '~kind'?: 'unary' };
+  readonly watch: MethodDescriptor<WatchParameters, Progress> & { readonly '~kind'?: 'serverStreaming' };
+  readonly upload: MethodDescriptor<Uint8Array, Progress> & { readonly '~kind'?: 'clientStreaming' };
+  readonly chat: MethodDescriptor<Progress, string> & { readonly '~kind'?: 'bidirectional' };
+  readonly ping: MethodDescriptor<void, void> & { readonly '~kind'?: 'unary' };
 } = {
   processTask: {
     name: 'ComputeService.processTask',

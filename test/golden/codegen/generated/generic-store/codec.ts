@@ -135,18 +135,18 @@ const genericStoreShapes: readonly string[] = [
 
 /** The methods of GenericStoreService, as client and server know them. */
 export const genericStoreMethods: {
-  readonly page: MethodDescriptor<PageParameters, Page<User, string>>;
-  readonly nested: MethodDescriptor<NestedParameters, Page<User, string>>;
-  readonly result: MethodDescriptor<ResultParameters, Result<string[], string>>;
-  readonly maybe: MethodDescriptor<MaybeParameters, Maybe<Pair<number, number>>>;
-  readonly pairs: MethodDescriptor<PairsParameters, Pair<User, User>>;
-  readonly tree: MethodDescriptor<TreeParameters, Tree<Maybe<User>>>;
-  readonly admin: MethodDescriptor<AdminParameters, Admin>;
-  readonly stamped: MethodDescriptor<StampedParameters, User & { note: string }>;
-  readonly draft: MethodDescriptor<DraftParameters, Partial<Draft>>;
-  readonly change: MethodDescriptor<ChangeParameters, Required<Pick<User, 'name' | 'email'>>>;
-  readonly open: MethodDescriptor<OpenParameters, Page<Json, string>>;
-  readonly sure: MethodDescriptor<SureParameters, User>;
+  readonly page: MethodDescriptor<PageParameters, Page<User, string>> & { readonly '~kind'?: 'unary' };
+  readonly nested: MethodDescriptor<NestedParameters, Page<User, string>> & { readonly '~kind'?: 'unary' };
+  readonly result: MethodDescriptor<ResultParameters, Result<string[], string>> & { readonly '~kind'?: 'unary' };
+  readonly maybe: MethodDescriptor<MaybeParameters, Maybe<Pair<number, number>>> & { readonly '~kind'?: 'unary' };
+  readonly pairs: MethodDescriptor<PairsParameters, Pair<User, User>> & { readonly '~kind'?: 'unary' };
+  readonly tree: MethodDescriptor<TreeParameters, Tree<Maybe<User>>> & { readonly '~kind'?: 'unary' };
+  readonly admin: MethodDescriptor<AdminParameters, Admin> & { readonly '~kind'?: 'unary' };
+  readonly stamped: MethodDescriptor<StampedParameters, User & { note: string }> & { readonly '~kind'?: 'unary' };
+  readonly draft: MethodDescriptor<DraftParameters, Partial<Draft>> & { readonly '~kind'?: 'unary' };
+  readonly change: MethodDescriptor<ChangeParameters, Required<Pick<User, 'name' | 'email'>>> & { readonly '~kind'?: 'unary' };
+  readonly open: MethodDescriptor<OpenParameters, Page<Json, string>> & { readonly '~kind'?: 'unary' };
+  readonly sure: MethodDescriptor<SureParameters, User> & { readonly '~kind'?: 'unary' };
 } = {
   page: {
     name: 'GenericStoreService.page',

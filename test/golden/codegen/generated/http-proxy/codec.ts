@@ -14,7 +14,7 @@ import {
 
 /** The methods of HTTPProxy, as client and server know them. */
 export const httpProxyMethods: {
-  readonly fetch: MethodDescriptor<FetchParameters, string>;
+  readonly fetch: MethodDescriptor<FetchParameters, string> & { readonly '~kind'?: 'unary' };
 } = {
   fetch: {
     name: 'HTTPProxy.fetch',

@@ -11,7 +11,7 @@ import {
 
 /** The methods of ImageResizer2Service, as client and server know them. */
 export const imageResizer2Methods: {
-  readonly resize: MethodDescriptor<Uint8Array, Uint8Array>;
+  readonly resize: MethodDescriptor<Uint8Array, Uint8Array> & { readonly '~kind'?: 'bidirectional' };
 } = {
   resize: {
     name: 'ImageResizer2Service.resize',

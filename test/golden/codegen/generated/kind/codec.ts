@@ -123,17 +123,17 @@ const kindShapes: readonly string[] = [
 
 /** The methods of KindService, as client and server know them. */
 export const kindMethods: {
-  readonly sizes: MethodDescriptor<void, Sizes>;
-  readonly page: MethodDescriptor<PageParameters, Page<User>>;
-  readonly pair: MethodDescriptor<void, Pair<string, User>>;
-  readonly limited: MethodDescriptor<LimitedParameters, Limited>;
-  readonly collections: MethodDescriptor<void, Collections>;
-  readonly unions: MethodDescriptor<void, Unions>;
-  readonly derived: MethodDescriptor<void, Derived>;
-  readonly json: MethodDescriptor<JsonParameters, unknown>;
-  readonly maybe: MethodDescriptor<void, User | undefined>;
-  readonly choices: MethodDescriptor<void, string | number | null>;
-  readonly result: MethodDescriptor<void, Result<Page<User>>>;
+  readonly sizes: MethodDescriptor<void, Sizes> & { readonly '~kind'?: 'unary' };
+  readonly page: MethodDescriptor<PageParameters, Page<User>> & { readonly '~kind'?: 'unary' };
+  readonly pair: MethodDescriptor<void, Pair<string, User>> & { readonly '~kind'?: 'unary' };
+  readonly limited: MethodDescriptor<LimitedParameters, Limited> & { readonly '~kind'?: 'unary' };
+  readonly collections: MethodDescriptor<void, Collections> & { readonly '~kind'?: 'unary' };
+  readonly unions: MethodDescriptor<void, Unions> & { readonly '~kind'?: 'unary' };
+  readonly derived: MethodDescriptor<void, Derived> & { readonly '~kind'?: 'unary' };
+  readonly json: MethodDescriptor<JsonParameters, unknown> & { readonly '~kind'?: 'unary' };
+  readonly maybe: MethodDescriptor<void, User | undefined> & { readonly '~kind'?: 'unary' };
+  readonly choices: MethodDescriptor<void, string | number | null> & { readonly '~kind'?: 'serverStreaming' };
+  readonly result: MethodDescriptor<void, Result<Page<User>>> & { readonly '~kind'?: 'unary' };
 } = {
   sizes: {
     name: 'KindService.sizes',

@@ -42,8 +42,8 @@ const mediaShapes: readonly string[] = [
 
 /** The methods of MediaService, as client and server know them. */
 export const mediaMethods: {
-  readonly convert: MethodDescriptor<{ $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }, string>;
-  readonly store: MethodDescriptor<{ $parameters?: { name: string }; $item?: string }, string>;
+  readonly convert: MethodDescriptor<{ $parameters?: { settings: Settings; note?: string | undefined }; $item?: Uint8Array }, string> & { readonly '~kind'?: 'bidirectional' };
+  readonly store: MethodDescriptor<{ $parameters?: { name: string }; $item?: string }, string> & { readonly '~kind'?: 'clientStreaming' };
 } = {
   convert: {
     name: 'MediaService.convert',

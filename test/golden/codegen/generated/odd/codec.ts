@@ -68,7 +68,7 @@ const oddShapes: readonly string[] = [
 
 /** The methods of OddService, as client and server know them. */
 export const oddMethods: {
-  readonly fail: MethodDescriptor<void, void>;
+  readonly fail: MethodDescriptor<void, void> & { readonly '~kind'?: 'unary' };
 } = {
   fail: {
     name: 'OddService.fail',

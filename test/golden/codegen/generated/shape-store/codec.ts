@@ -112,24 +112,24 @@ const shapeStoreShapes: readonly string[] = [
 
 /** The methods of ShapeStoreService, as client and server know them. */
 export const shapeStoreMethods: {
-  readonly everything: MethodDescriptor<void, Everything>;
-  readonly optional: MethodDescriptor<void, Optional>;
-  readonly many: MethodDescriptor<void, Many>;
-  readonly tree: MethodDescriptor<void, Tree>;
-  readonly chain: MethodDescriptor<void, Chain>;
-  readonly clash: MethodDescriptor<ClashParameters, Codec>;
-  readonly empty: MethodDescriptor<void, Empty>;
-  readonly text: MethodDescriptor<void, string>;
-  readonly texts: MethodDescriptor<void, string[]>;
-  readonly maybe: MethodDescriptor<void, Inner | null>;
-  readonly level: MethodDescriptor<void, Level>;
-  readonly numbers: MethodDescriptor<void, number[]>;
-  readonly boolean: MethodDescriptor<void, boolean>;
-  readonly date: MethodDescriptor<void, Date>;
-  readonly big: MethodDescriptor<void, bigint>;
-  readonly bytes: MethodDescriptor<void, Uint8Array>;
-  readonly optionalParameters: MethodDescriptor<OptionalParametersParameters, void>;
-  readonly delete: MethodDescriptor<DeleteParameters, void>;
+  readonly everything: MethodDescriptor<void, Everything> & { readonly '~kind'?: 'unary' };
+  readonly optional: MethodDescriptor<void, Optional> & { readonly '~kind'?: 'unary' };
+  readonly many: MethodDescriptor<void, Many> & { readonly '~kind'?: 'unary' };
+  readonly tree: MethodDescriptor<void, Tree> & { readonly '~kind'?: 'unary' };
+  readonly chain: MethodDescriptor<void, Chain> & { readonly '~kind'?: 'unary' };
+  readonly clash: MethodDescriptor<ClashParameters, Codec> & { readonly '~kind'?: 'unary' };
+  readonly empty: MethodDescriptor<void, Empty> & { readonly '~kind'?: 'unary' };
+  readonly text: MethodDescriptor<void, string> & { readonly '~kind'?: 'unary' };
+  readonly texts: MethodDescriptor<void, string[]> & { readonly '~kind'?: 'unary' };
+  readonly maybe: MethodDescriptor<void, Inner | null> & { readonly '~kind'?: 'unary' };
+  readonly level: MethodDescriptor<void, Level> & { readonly '~kind'?: 'unary' };
+  readonly numbers: MethodDescriptor<void, number[]> & { readonly '~kind'?: 'unary' };
+  readonly boolean: MethodDescriptor<void, boolean> & { readonly '~kind'?: 'unary' };
+  readonly date: MethodDescriptor<void, Date> & { readonly '~kind'?: 'unary' };
+  readonly big: MethodDescriptor<void, bigint> & { readonly '~kind'?: 'unary' };
+  readonly bytes: MethodDescriptor<void, Uint8Array> & { readonly '~kind'?: 'unary' };
+  readonly optionalParameters: MethodDescriptor<OptionalParametersParameters, void> & { readonly '~kind'?: 'unary' };
+  readonly delete: MethodDescriptor<DeleteParameters, void> & { readonly '~kind'?: 'unary' };
 } = {
   everything: {
     name: 'ShapeStoreService.everything',

@@ -96,14 +96,14 @@ const valueStoreShapes: readonly string[] = [
 
 /** The methods of ValueStoreService, as client and server know them. */
 export const valueStoreMethods: {
-  readonly sizes: MethodDescriptor<SizesParameters, Sizes>;
-  readonly containers: MethodDescriptor<ContainersParameters, Containers>;
-  readonly literals: MethodDescriptor<LiteralsParameters, Literals>;
-  readonly absent: MethodDescriptor<AbsentParameters, Absent>;
-  readonly anything: MethodDescriptor<AnythingParameters, Anything>;
-  readonly json: MethodDescriptor<JsonParameters, Json>;
-  readonly limited: MethodDescriptor<LimitedParameters, Limited>;
-  readonly numbers: MethodDescriptor<bigint, number>;
+  readonly sizes: MethodDescriptor<SizesParameters, Sizes> & { readonly '~kind'?: 'unary' };
+  readonly containers: MethodDescriptor<ContainersParameters, Containers> & { readonly '~kind'?: 'unary' };
+  readonly literals: MethodDescriptor<LiteralsParameters, Literals> & { readonly '~kind'?: 'unary' };
+  readonly absent: MethodDescriptor<AbsentParameters, Absent> & { readonly '~kind'?: 'unary' };
+  readonly anything: MethodDescriptor<AnythingParameters, Anything> & { readonly '~kind'?: 'unary' };
+  readonly json: MethodDescriptor<JsonParameters, Json> & { readonly '~kind'?: 'unary' };
+  readonly limited: MethodDescriptor<LimitedParameters, Limited> & { readonly '~kind'?: 'unary' };
+  readonly numbers: MethodDescriptor<bigint, number> & { readonly '~kind'?: 'bidirectional' };
 } = {
   sizes: {
     name: 'ValueStoreService.sizes',

@@ -1,0 +1,63 @@
+import { ERROR_CODES, type ErrorCode } from '../../base/errors/codes.ts';
+
+/** The error that every failed call of an `HttpClient` throws. */
+export class HttpClientError<TDetails = unknown> extends Error {
+  override readonly name = 'HttpClientError';
+  /** The same codes as those of `RpcError`. */
+  readonly code: ErrorCode;
+  /** The fields of the service's typed error. Undefined for any other error. */
+  readonly details: TDetails | undefined;
+  /** How long to wait before trying again, if the service or the gateway has said so. */
+  readonly retryAfterMs: number | undefined;
+
+  /** @internal */
+  constructor(
+    code: ErrorCode,
+    message: string,
+    more: { readonly details?: TDetails; readonly retryAfterMs?: number; readonly cause?: unknown } = {},
+  ) {
+    super(message, more);
+    this.code = code;
+    this.details = more.details;
+    this.retryAfterMs = more.retryAfterMs;
+  }
+}
+
+/** Parses an error that a gateway has sent. Returns undefined for any other text. @internal */
+export function parseError(text: string): HttpClientError | undefined {
+  try {
+    const { code, message, details, retryAfterMs } = JSON.parse(text);
+    return Object.hasOwn(ERROR_CODES, code) ? new HttpClientError(code, message, { details, retryAfterMs }) : undefined;
+  } catch {
+    // The text is a proxy's page.
+    return undefined;
+  }
+}
+
+/**
+ * Returns the error for a response that is not the expected result. The response can also come from
+ * a proxy or a middleware in front of the gateway. @internal
+ */
+export function toResponseError({ status, type, headers }: Response, text: string, url: string): HttpClientError {
+  if (type === 'opaqueredirect' || (status >= 300 && status < 400))
+    return new HttpClientError('UNAUTHENTICATED', `${url} redirects, probably to a login: log in, or correct the URL`);
+  const gatewayError = status >= 400 ? parseError(text) : undefined;
+  if (gatewayError !== undefined) return gatewayError;
+  const contentType = headers.get('content-type') ?? 'no content type';
+  const message = `Expected a gateway's response from ${url}, got the status ${status} with ${contentType}: check the URL and the proxy`;
+  return new HttpClientError(CODES_BY_STATUS[status] ?? 'UNKNOWN', message, { cause: text.slice(0, MAX_CAUSE_LENGTH) });
+}
+
+const MAX_CAUSE_LENGTH = 1_000;
+
+const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
+  400: 'INVALID_ARGUMENT',
+  401: 'UNAUTHENTICATED',
+  403: 'PERMISSION_DENIED',
+  404: 'NOT_FOUND',
+  413: 'RESOURCE_EXHAUSTED',
+  429: 'RESOURCE_EXHAUSTED',
+  502: 'UNAVAILABLE',
+  503: 'UNAVAILABLE',
+  504: 'DEADLINE_EXCEEDED',
+};

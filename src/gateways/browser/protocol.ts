@@ -1,0 +1,22 @@
+// What `httpClient` and `HttpGateway` agree on. `docs/internals/http.md` describes the protocol.
+
+/**
+ * Ends the `Accept` header of `httpClient`. The gateway then responds in the forms below, which
+ * other clients do not expect. `Accept` is used because CORS allows that header without a setting.
+ */
+export const CLIENT_PARAMETER = ';client=rpcnet';
+
+/** The field of an upload's form that holds all parameters as JSON. */
+export const PARAMETERS_FIELD = '$parameters';
+
+/** The media type of every download, so that a proxy's page is never mistaken for a file. */
+export const DOWNLOAD_TYPE = 'application/octet-stream';
+
+/** The media type of a result that is bytes, and is sent as a JSON string in base64. */
+export const BYTES_RESULT_TYPE = 'application/json;encoding=base64';
+
+/** The name of an event whose item is bytes, and is sent as a JSON string in base64. */
+export const BYTES_EVENT = 'bytes';
+
+/** The event id that precedes the first item of a resumable stream. */
+export const START_ID = '0';

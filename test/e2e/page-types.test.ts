@@ -1,0 +1,194 @@
+// The types of rpcnet/browser are true: what a real gateway sends is written into a page as
+// literals, and the compiler checks those literals against the types, without @types/node.
+import assert from 'node:assert/strict';
+import { cpSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { after, before, describe, it } from 'node:test';
+import { gzipSync } from 'node:zlib';
+import { transform } from 'esbuild';
+import { compile, TYPESCRIPT_6, TYPESCRIPT_7 } from '../support/compiled-project.ts';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
+import { ReadmeProject } from './readme-project.ts';
+
+const DEFINITION = `
+import type { Json, Service, Stream, int64 } from 'rpcnet';
+export type Tree = { at: Date; children: Tree[] };
+export interface Values {
+  date: Date; big: int64; bytes: Uint8Array; floats: Float32Array; longs: BigInt64Array; set: Set<bigint>;
+  byText: Map<string, Date>; byNumber: Map<number, bigint>; byLiteral: Map<'a' | 'b', number>; empty: Map<number, string>;
+  absent?: Date; present?: Date; unset: Date | undefined; nothing: string | null; holes: (Date | undefined)[];
+  pair: [string, Date]; record: Record<string, bigint>; tree: Tree; json: Json; unknown: unknown;
+}
+export type ShopError = { kind: 'closed'; until: Date };
+export interface ShopService extends Service<ShopError> {
+  echo(values: Values): Promise<Values>;
+  find(): Promise<Date | undefined>;
+  clear(): Promise<void>;
+  watch(): Stream<Date | undefined>;
+  add(at: Date, file: Stream<Uint8Array>): Promise<Date>;
+  archive(): Stream<Uint8Array>;
+}`;
+
+const SCHEMAS = `
+import { defineService, stream } from 'rpcnet';
+import { z } from 'zod';
+const bytes = z.instanceof(Uint8Array);
+const readable = z.object({ date: z.date(), big: z.bigint(), bytes, absent: z.date().optional(), size: z.number().default(1) });
+const values = readable.extend({
+  floats: z.instanceof(Float32Array), set: z.set(z.bigint()), byText: z.map(z.string(), z.date()),
+  byNumber: z.map(z.number(), z.bigint()), byLiteral: z.map(z.enum(['a', 'b']), z.number()), empty: z.map(z.number(), z.string()),
+  holes: z.array(z.date().optional()),
+});
+export const shop = defineService('Shop', {
+  echo: { input: readable, output: values },
+  find: { output: z.date().optional() },
+  clear: {},
+  watch: { output: stream(z.date().optional()) },
+  add: { input: [z.object({ at: z.date() }), stream(bytes)], output: z.date() },
+  archive: { output: stream(bytes) },
+  tag: { input: z.set(z.string()) },
+}, { error: z.object({ until: z.date() }) });`;
+
+/** Prints a line of TypeScript for each value that arrives. */
+const RECORDER = `
+import assert from 'node:assert/strict';
+import { inspect } from 'node:util';
+import { httpClient } from 'rpcnet/browser';
+import { HttpGateway } from 'rpcnet/http';
+import { shopMethods, shopService } from './generated/shop/index.ts';
+import { shop } from './schemas.ts';
+const date = new Date(0);
+const readable = { date, big: 2n ** 60n, bytes: Uint8Array.of(255) };
+const values = { ...readable, floats: Float32Array.of(1), longs: BigInt64Array.of(1n), set: new Set([1n]),
+  byText: new Map([['a', date]]), byNumber: new Map([[1, 1n]]), byLiteral: new Map([['a', 1]]), empty: new Map(),
+  present: date, unset: undefined, nothing: null, holes: [date, undefined], pair: ['a', date], record: { a: 1n },
+  tree: { at: date, children: [{ at: date, children: [] }] }, json: { a: [1] }, unknown: [null] };
+const handler = (echo) => ({ echo, find() {}, clear() {}, tag() {}, add: (at) => at.at ?? at, async *watch() { yield date; yield undefined; } , async *archive() {} });
+for (const [name, service, methods, request] of [
+  ['generated', shopService(handler((received) => (assert.deepEqual({ ...received, bytes: 0 }, { ...values, bytes: 0 }), received))), shopMethods, { values }],
+  ['defined', shop.implement(handler((received) => ({ ...values, ...received }))), shop.methods, readable],
+]) {
+  const gateway = new HttpGateway(service).routes('', methods, { echo: true, find: true, clear: true, watch: true, add: true });
+  const api = httpClient('http://' + (await gateway.listen('127.0.0.1:0')));
+  const print = (call, value) => console.log('arrives(' + name + '.' + call + ')(' + inspect(value, { depth: 9 }) + ');');
+  const echoed = await api.call('echo', request);
+  print("call('echo', null as never)", echoed);
+  if (name === 'generated') assert.deepEqual(await api.call('echo', { values: echoed }), echoed);
+  for (const method of ['find', 'clear']) print("call('" + method + "')", await api.call(method));
+  print("call('add', { at: new Date() }, { file })", await api.call('add', { at: date }, { file: new Blob(['a']) }));
+  for await (const item of api.stream('watch')) print("stream('watch')", item);
+  await gateway.close();
+}`;
+
+const PAGE = `
+import { httpClient } from 'rpcnet/browser';
+import type { ShopError, shopMethods } from './generated/shop/index.ts';
+import type { shopMethods as oldMethods } from './released/generated/shop/index.ts';
+import type { shop } from './schemas.ts';
+const generated = httpClient<typeof shopMethods, ShopError>('/api', { paths: { find: 'v2/find' }, fetch, headers: async () => ({ a: 'b' }) });
+const defined = httpClient<typeof shop.methods, { until: Date }>('/api', { headers: new Headers() });
+const released = httpClient<typeof oldMethods>('/api');
+declare const file: File;
+declare function arrives<T>(result: Promise<T> | AsyncIterable<T>): (value: T) => void;
+declare function same<A, B>(...proof: [A, B] extends [B, A] ? (0 extends 1 & A ? [never] : []) : [never]): void;
+
+const values = await generated.call('echo', null as never);
+await generated.call('echo', { values });
+same<typeof values.byText, Record<string, string>>();
+same<typeof values.byNumber, [number, string][]>();
+same<typeof values.absent, string | undefined>();
+same<typeof values.unset, string | null>();
+same<typeof values.pair, [string, string]>();
+same<typeof values.tree.children[0]['at'], string>();
+same<Awaited<ReturnType<typeof generated.call<'find'>>>, string | null>();
+same<Awaited<ReturnType<typeof defined.call<'find'>>>, string | undefined>();
+await defined.call('echo', { date: new Date(), big: '1', bytes: new Uint8Array() });
+for await (const chunk of generated.stream('archive')) new Blob([chunk]).size + chunk.byteLength;
+for await (const chunk of defined.stream('archive', undefined, { timeoutMs: 1 })) chunk.byteLength;
+for await (const text of released.stream('watch', null as never)) same<typeof text, string>();
+(await released.call('add', null as never)).length;
+const error: unknown = null;
+if (generated.isError(error)) same<typeof error.details, { kind: 'closed'; until: string } | undefined>();
+${['generated', 'defined']
+  .flatMap((api) =>
+    [
+      "call('missing')",
+      "call('echo')",
+      "call('echo', { wrong: 1 })",
+      "call('watch')",
+      "stream('find')",
+      "stream('add', { at: '' }, { file })",
+      "call('add', { at: '' })",
+      "call('add', { at: 1 }, { file })",
+      "call('find', undefined, { file })",
+    ].map((call) => `${api}.${call}`),
+  )
+  .concat("defined.call('tag', new Set(['a']))", "httpClient<typeof shopMethods>('/', { paths: { missing: 'a' } })")
+  .map((mistake) => `// @ts-expect-error\n${mistake};`)
+  .join('\n')}
+`;
+
+const SERVER = `
+import { HttpGateway } from 'rpcnet/http';
+import { shopMethods } from './generated/shop/index.ts';
+import { shop } from './schemas.ts';
+declare const gateway: HttpGateway;
+gateway.routes('/a', shopMethods, { find: true, echo: ({ request }) => ({ priority: request.values.date.getTime() }) });
+gateway.routes('/b', shop.methods, {
+  echo: ({ request }) => ({ priority: request.size + 1 }),
+  add: { options: ({ request }) => ({ priority: request.at.getTime() }) },
+  watch: () => ({ resume: (request, last) => (last?.getTime(), request) }),
+});
+// @ts-expect-error
+gateway.routes('/c', shopMethods, { missing: true });
+`;
+
+describe('the types of rpcnet/browser', () => {
+  let project: ReadmeProject;
+  const errorsIn = async (file, options, compiler) => {
+    const compilerOptions = {
+      ...{ strict: true, noEmit: true, skipLibCheck: true, allowImportingTsExtensions: true },
+      ...{ module: 'preserve', target: 'es2022', lib: ['es2022', 'dom'], types: [], ...options },
+    };
+    await project.write('tsconfig.json', JSON.stringify({ compilerOptions, files: [file] }));
+    return compile(project.folder, compiler);
+  };
+
+  before(async () => {
+    project = await ReadmeProject.create();
+    await project.install('zod');
+    cpSync(join(REPOSITORY, 'test/released/a2ae7bf0'), join(project.folder, 'released'), { recursive: true });
+    const files = { 'shop.rpc.ts': DEFINITION, 'schemas.ts': SCHEMAS, 'record.ts': RECORDER, 'server.ts': SERVER };
+    for (const [name, text] of Object.entries({ ...files, 'package.json': '{"type":"module"}' }))
+      await project.write(name, text);
+    await project.run('npx rpcnet-gen --input shop.rpc.ts --output generated --import-extension ts');
+    const recorded = await project.run('node --import tsx record.ts');
+    assert.equal(recorded.match(/^arrives/gm)?.length, 12);
+    await project.write('page.ts', PAGE + recorded);
+  });
+  after(() => project.close());
+
+  it('check the names and options of gateway.routes', async () => {
+    assert.deepEqual(await errorsIn('server.ts', { types: ['node'] }), []);
+  });
+
+  for (const compiler of [TYPESCRIPT_7, TYPESCRIPT_6])
+    for (const exactOptionalPropertyTypes of [true, false])
+      it(`describe what arrives and reject mistakes, with ${compiler.name} and exactOptionalPropertyTypes ${exactOptionalPropertyTypes}`, async () => {
+        await project.run('rm -f node_modules/@types/node');
+        assert.deepEqual(await errorsIn('page.ts', { exactOptionalPropertyTypes }, compiler), []);
+      });
+
+  it('need nothing but the types of a browser', async () => {
+    await project.write('alone.ts', "export * from 'rpcnet/browser';");
+    assert.deepEqual(await errorsIn('alone.ts', { skipLibCheck: false }), []);
+  });
+});
+
+describe('the code of rpcnet/browser', () => {
+  it('imports nothing, and takes at most 4 kB, minified and gzipped', async () => {
+    const { code } = await transform(readFileSync(join(REPOSITORY, 'dist/browser.js'), 'utf8'), { minify: true });
+    assert.doesNotMatch(code, /\b(import|require|Buffer|process)\b/);
+    assert.ok(gzipSync(code).length <= 4_000, `It takes ${gzipSync(code).length} bytes`);
+  });
+});
