@@ -14,13 +14,14 @@ export type { ByteReader, MalformedBytesError } from './base/util/byte-reader.ts
 export type { ByteWriter } from './base/util/byte-writer.ts';
 export type { Caller } from './deprecated/caller.ts';
 export { Server } from './node/server.ts';
+export type { CallContext } from './rpc/call-context.ts';
 export type { CallOptions, Channel, StreamOptions } from './rpc/channel.ts';
 export { Client } from './rpc/client/client.ts';
 export type { ClientOptions } from './rpc/client/client-options.ts';
 export { resumingBy } from './rpc/client/resumed-stream.ts';
 export { type ClientChannel, expectChannel } from './rpc/client-source.ts';
 export type { ServerOptions } from './rpc/server/server-options.ts';
-export type { CallContext, MethodRegistration, ServiceRegistration } from './rpc/service.ts';
+export type { MethodRegistration, ServiceRegistration } from './rpc/service.ts';
 export type { StreamSource } from './rpc/streams/request-source.ts';
 export { resumingUpload, splitParameters, withParameters } from './rpc/streams/upload.ts';
 export type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './rpc/wire/method.ts';

@@ -9,7 +9,7 @@ import type { Tags } from '../cluster/swim/node-info.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
-import type { Interceptor } from '../rpc/interceptors.ts';
+import type { Interceptor } from '../rpc/intercepted-call.ts';
 import { toPeerCertificate } from '../transports/certs/peer-certificate.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 import { connect } from './connect.ts';

@@ -1,12 +1,8 @@
+import type { CallContext } from '../rpc/call-context.ts';
 import type { CallOptions, Channel } from '../rpc/channel.ts';
 import { expectChannel } from '../rpc/client-source.ts';
-import {
-  type InterceptedCall,
-  type Interceptor,
-  intercept as interceptChannel,
-  type Next,
-} from '../rpc/interceptors.ts';
-import type { CallContext } from '../rpc/service.ts';
+import type { InterceptedCall, Interceptor, Next } from '../rpc/intercepted-call.ts';
+import { intercept as interceptChannel } from '../rpc/interceptors.ts';
 import type { Metadata } from '../rpc/wire/metadata.ts';
 import type { AnyMethod } from '../rpc/wire/method.ts';
 import { CALLER_METHODS, type Caller, toChannel } from './caller.ts';

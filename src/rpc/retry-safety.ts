@@ -1,6 +1,6 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { asTaken } from './client/outgoing-call.ts';
-import type { InterceptedCall, Interceptor } from './interceptors.ts';
+import type { InterceptedCall, Interceptor } from './intercepted-call.ts';
 import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteration.ts';
 import type { AnyMethod } from './wire/method.ts';
 

@@ -1,7 +1,8 @@
 import type { ClusterNode, JoinOptions } from '../../src/node/join-cluster.ts';
 import { joinCluster } from '../../src/node/join-cluster.ts';
+import type { CallContext } from '../../src/rpc/call-context.ts';
 import type { CallOptions } from '../../src/rpc/channel.ts';
-import type { CallContext, ServiceRegistration } from '../../src/rpc/service.ts';
+import type { ServiceRegistration } from '../../src/rpc/service.ts';
 import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../src/testing/test-network.ts';
 

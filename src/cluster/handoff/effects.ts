@@ -2,7 +2,6 @@
 import type { Tags } from '../swim/node-info.ts';
 import type { Claimant, KeyAssignment } from './key-assignment.ts';
 import type { NodeInstance, OwnershipStatus } from './ownership-status.ts';
-import type { GossipState } from './peer.ts';
 
 /** The cluster's membership, as one service of the local worker sees it. */
 export interface HandoffView {
@@ -60,3 +59,9 @@ export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenc
  * timeout, so that a waiting call can still succeed.
  */
 export const MAX_WAIT_MS = 25_000;
+
+/**
+ * What gossip reports about a node. A node that is `ready` or `unready` has the service and matches
+ * its tag filter. An `unrelated` node is alive, but lacks the service or does not match.
+ */
+export type GossipState = 'ready' | 'unready' | 'unrelated' | 'failed' | 'left' | 'unknown';

@@ -1,15 +1,9 @@
 import { hashText } from '../../base/util/hash-text.ts';
 import type { Tags } from '../swim/node-info.ts';
-import { MAX_WAIT_MS } from './effects.ts';
+import { type GossipState, MAX_WAIT_MS } from './effects.ts';
 import type { Claimant } from './key-assignment.ts';
 import { type NodeInstance, type OwnershipStatus, wantsKeys } from './ownership-status.ts';
 import { SendSchedule } from './send-schedule.ts';
-
-/**
- * What gossip reports about a node. A node that is `ready` or `unready` has the service and matches
- * its tag filter. An `unrelated` node is alive, but lacks the service or does not match.
- */
-export type GossipState = 'ready' | 'unready' | 'unrelated' | 'failed' | 'left' | 'unknown';
 
 /**
  * A query to a peer. The local worker holds its calls until the peer has answered.

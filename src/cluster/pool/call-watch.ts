@@ -1,7 +1,8 @@
 import { channel } from 'node:diagnostics_channel';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { CallOptions, Channel } from '../../rpc/channel.ts';
-import { type Interceptor, intercept } from '../../rpc/interceptors.ts';
+import type { Interceptor } from '../../rpc/intercepted-call.ts';
+import { intercept } from '../../rpc/interceptors.ts';
 import type { CallsAtWorker, EjectedWorkers, FirstItems } from '../../rpc/meters/service-meter.ts';
 import { isInternal } from '../../rpc/observed-calls.ts';
 import { serviceOf } from '../../rpc/reflection.ts';

@@ -432,3 +432,10 @@ const RECORD_FIXED_BYTES = 24;
 
 /** How long a node waits for a seed's reply once the two are connected. */
 export const SEED_REPLY_TIMEOUT_MS = 20_000;
+
+/**
+ * The result of a `sendReliablePing` effect: the identity of the node that responded, or a failure.
+ */
+export type ReliablePingResult =
+  | { readonly kind: 'answered'; readonly nodeId: string; readonly epoch: number; readonly incarnation: number }
+  | { readonly kind: 'failed' };

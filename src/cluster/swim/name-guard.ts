@@ -1,7 +1,7 @@
 import type { SwimContext } from './context.ts';
+import type { ReliablePingResult } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
 import type { Member } from './member.ts';
-import type { ReliablePingResult } from './prober.ts';
 
 /**
  * Resolves name conflicts, in which one node id appears at two addresses. The local node pings the

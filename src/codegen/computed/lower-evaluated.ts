@@ -1,15 +1,16 @@
 import { rangeOf } from '../definition-files.ts';
+import { toPascalCase } from '../identifiers.ts';
 import { withLimits } from '../lower/lower-limits.ts';
 import { optionality } from '../lower/lower-object.ts';
 import { templateOf } from '../lower/lower-template.ts';
-import type { TypeAt, TypeLowering, TypePlace } from '../lower/lower-type.ts';
 import { describedUnion, UNDEFINED_TYPE, unionOf } from '../lower/lower-union.ts';
+import type { Lowering } from '../lower/lowering.ts';
 import type { TypeRefusal } from '../lower/refusals.ts';
 import { isObjectType, type ObjectType, objectBody, type Selection } from '../lower/shapes.ts';
+import type { Site, TypeAt, TypePlace } from '../lower/type-place.ts';
 import { type Field, type ShapeBody, scalar, type TypeModel, unwrapAlias } from '../model.ts';
-import { toPascalCase } from '../type-text.ts';
 import type { PathStep, Provenance } from './provenance.ts';
-import { nameOf, type Site, userRangeOf } from './sites.ts';
+import { nameOf, userRangeOf } from './sites.ts';
 import {
   isNever,
   MAX_TYPE_NODES,
@@ -35,7 +36,7 @@ export interface EvaluatedType {
  * record a different wire order for each. The exception is a recursive type, whose models are
  * reused within its cycle.
  */
-export function lowerEvaluated(lowering: TypeLowering, evaluated: EvaluatedType, site: Site): TypeModel | undefined {
+export function lowerEvaluated(lowering: Lowering, evaluated: EvaluatedType, site: Site): TypeModel | undefined {
   lowering.requireUntypedCodec();
   return new EvaluatedTypeLowering(lowering, evaluated, site).lowerRoot();
 }
@@ -69,13 +70,13 @@ interface RecursiveType {
 }
 
 class EvaluatedTypeLowering {
-  readonly #lowering: TypeLowering;
+  readonly #lowering: Lowering;
   readonly #graph: TypeGraph;
   readonly #provenance: Provenance;
   readonly #site: Site;
   #modelCount = 0;
 
-  constructor(lowering: TypeLowering, { graph, provenance }: EvaluatedType, site: Site) {
+  constructor(lowering: Lowering, { graph, provenance }: EvaluatedType, site: Site) {
     this.#lowering = lowering;
     this.#graph = graph;
     this.#provenance = provenance;

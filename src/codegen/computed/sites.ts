@@ -1,17 +1,8 @@
 import type { Node } from 'oxc-parser';
 import { type DefinitionFile, rangeOf } from '../definition-files.ts';
 import type { SourceRange } from '../diagnostic.ts';
-import type { TypeAt } from '../lower/lower-type.ts';
+import type { Site } from '../lower/type-place.ts';
 import { isProperty, nodesAround, propertyNameOf } from './find-declaration.ts';
-
-/**
- * A site is a type expression in the source code that the compiler can be asked to evaluate. An
- * expression that has type parameters in scope cannot be a site. `outer` is the site that the
- * generator was processing when it reached this one.
- */
-export interface Site extends TypeAt {
-  readonly outer: Site | undefined;
-}
 
 /**
  * Returns the type expressions to ask the compiler about after the generator has refused `start`.

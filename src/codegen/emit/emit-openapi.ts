@@ -2,6 +2,7 @@ import { ERROR_CODES } from '../../base/errors/codes.ts';
 import { isTypedArrayName, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import type { Declaration } from '../definition-files.ts';
 import { DOC_TAG_PATTERN, docCommentBefore } from '../doc-comments.ts';
+import { claimName } from '../identifiers.ts';
 import { INTEGER_RANGES } from '../integer-ranges.ts';
 import { isKnownTag } from '../lower/doc-tags.ts';
 import {
@@ -23,7 +24,7 @@ import {
   uploadOf,
   withoutLimits,
 } from '../model.ts';
-import { AS_DEFINED, bodyText, claimName, typeText } from '../type-text.ts';
+import { AS_DEFINED, bodyText, typeText } from '../type-text.ts';
 import { integerPattern } from './integer-pattern.ts';
 import { ServiceNames } from './names.ts';
 

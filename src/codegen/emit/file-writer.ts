@@ -1,15 +1,7 @@
 import type { Declaration } from '../definition-files.ts';
+import { claimName } from '../identifiers.ts';
 import type { Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from '../model.ts';
-import {
-  claimName,
-  fieldText,
-  literalText,
-  quote,
-  SCALAR_TEXTS,
-  structText,
-  type TypeNames,
-  typeText,
-} from '../type-text.ts';
+import { fieldText, literalText, quote, SCALAR_TEXTS, structText, type TypeNames, typeText } from '../type-text.ts';
 import { DESCRIBED_TYPES, type ServiceNames } from './names.ts';
 
 /** The file extension of relative imports in generated files. */

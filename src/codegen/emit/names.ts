@@ -1,14 +1,7 @@
 import { TYPED_ARRAY_NAMES } from '../../rpc/wire/type-layout/typed-array-names.ts';
-import {
-  type AliasModel,
-  isDescribedBody,
-  type MethodModel,
-  reachableFrom,
-  recursiveShapes,
-  type ServiceModel,
-  type Shape,
-} from '../model.ts';
-import { claimName } from '../type-text.ts';
+import { claimName } from '../identifiers.ts';
+import { type AliasModel, isDescribedBody, type MethodModel, type ServiceModel, type Shape } from '../model.ts';
+import { reachableFrom, recursiveShapes } from '../reachable-shapes.ts';
 
 /** The identifiers and lists of types that all generated files of one service share. */
 export class ServiceNames {

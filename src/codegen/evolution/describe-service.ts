@@ -1,11 +1,11 @@
 import type { LayoutField, LayoutLiteral, LayoutType, LayoutVariant } from '../../rpc/wire/type-layout/layout.ts';
+import { claimName } from '../identifiers.ts';
 import {
   effectiveLimits,
   type Field,
   type LimitedModel,
   type MethodModel,
   partsOf,
-  reachableFrom,
   type ServiceModel,
   type Shape,
   type TypeModel,
@@ -13,7 +13,7 @@ import {
   wireFields,
   withoutLimits,
 } from '../model.ts';
-import { claimName } from '../type-text.ts';
+import { reachableFrom } from '../reachable-shapes.ts';
 import { describeEnums } from './enums.ts';
 import type { ServiceMethod, ServiceSchema } from './lock-file.ts';
 

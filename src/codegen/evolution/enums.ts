@@ -3,8 +3,9 @@
  * cannot show that a number has changed its meaning. The lock file therefore also records the names
  * of the members.
  */
+
+import { claimName } from '../identifiers.ts';
 import { type EnumModel, partsOf, type ServiceModel, type Shape, type TypeModel } from '../model.ts';
-import { claimName } from '../type-text.ts';
 
 /** A numeric enum as it is recorded in the lock file. */
 export interface EnumSchema {

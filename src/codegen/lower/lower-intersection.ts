@@ -1,9 +1,11 @@
 import type { TSIntersectionType, TSType } from 'oxc-parser';
+import { toPascalCase } from '../identifiers.ts';
 import { type Field, type LiteralValue, type ShapeBody, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
-import { SCALAR_TEXTS, toPascalCase } from '../type-text.ts';
-import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
+import { SCALAR_TEXTS } from '../type-text.ts';
 import { bodyOfObjects, MAX_UNION_MEMBERS, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
+import type { TypeAt, TypePlace } from './type-place.ts';
 
 /**
  * Lowers `A & B`. An intersection of object types is an object with the properties of all of them.
@@ -11,7 +13,7 @@ import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
  * brand: it does not exist at run time, and is dropped.
  */
 export function lowerIntersection(
-  lowering: TypeLowering,
+  lowering: Lowering,
   node: TSIntersectionType,
   place: TypePlace,
 ): TypeModel | undefined {
@@ -40,7 +42,7 @@ function flattenIntersection(types: readonly TSType[]): TSType[] {
 type Pair<T> = readonly [T, T];
 
 /** Returns the intersection of two types, or `undefined` if no value has both types. */
-function intersect(lowering: TypeLowering, [left, right]: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
+function intersect(lowering: Lowering, [left, right]: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (lowering.keys.keyOf(left) === lowering.keys.keyOf(right)) return left;
   lowering.requireUntypedCodec();
   const expandMembers = (type: TypeModel): readonly TypeModel[] =>
@@ -59,7 +61,7 @@ function intersect(lowering: TypeLowering, [left, right]: Pair<TypeModel>, at: T
 }
 
 /** Intersects two types, neither of which is a union. */
-function intersectMembers(lowering: TypeLowering, pair: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
+function intersectMembers(lowering: Lowering, pair: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (pair.includes(UNDEFINED_TYPE))
     return pair.every((type) => type === UNDEFINED_TYPE || isJson(type)) ? UNDEFINED_TYPE : undefined;
   if (lowering.keys.keyOf(pair[0]) === lowering.keys.keyOf(pair[1])) return pair[0];
@@ -122,7 +124,7 @@ function holdsLiteral(type: TypeModel, value: LiteralValue): boolean {
  * members.
  */
 function intersectObjects(
-  lowering: TypeLowering,
+  lowering: Lowering,
   members: readonly TypeModel[],
   at: TypeAt & Pick<ShapeOptions, 'key'>,
 ): TypeModel {
@@ -162,7 +164,7 @@ function intersectObjects(
  * is impossible, and the name of that property is returned instead of an object type.
  */
 function mergeObjects(
-  lowering: TypeLowering,
+  lowering: Lowering,
   [left, right]: Pair<ObjectType>,
   { node, place }: TypeAt,
 ): ObjectType | string {

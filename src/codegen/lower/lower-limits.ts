@@ -5,8 +5,8 @@ import { INTEGER_RANGES } from '../integer-ranges.ts';
 import { type Limits, type Shape, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
 import { type Report, reporters, type Tags } from './doc-tags.ts';
-import type { TypeLowering } from './lower-type.ts';
 import { describedUnion } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import { NOT_UTF8_REFUSAL } from './refusals.ts';
 
 /**
@@ -14,7 +14,7 @@ import { NOT_UTF8_REFUSAL } from './refusals.ts';
  * the members that it makes sense for. A limit that fits no member is reported.
  */
 export function withLimits(
-  lowering: TypeLowering,
+  lowering: Lowering,
   type: TypeModel | undefined,
   { file, tags }: Tags,
 ): TypeModel | undefined {

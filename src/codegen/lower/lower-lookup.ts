@@ -1,15 +1,16 @@
 import type { TSIndexedAccessType, TSTypeOperator } from 'oxc-parser';
 import { type LiteralValue, type Shape, scalar, shapesIn, type TypeModel, withoutLimits } from '../model.ts';
-import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf, unionOf } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import type { TypeRefusal } from './refusals.ts';
+import type { TypeAt, TypePlace } from './type-place.ts';
 
 /**
  * Lowers an indexed access type, such as `T['name']` or `T[number]`. Only the properties that are
  * named are lowered, so the other properties of `T` may have types that cannot be sent.
  */
 export function lowerIndexedAccess(
-  lowering: TypeLowering,
+  lowering: Lowering,
   node: TSIndexedAccessType,
   place: TypePlace,
 ): TypeModel | undefined {
@@ -27,7 +28,7 @@ export function lowerIndexedAccess(
 
 /** Returns the union of the types that `object` has at the given keys. */
 export function typeAtKeys(
-  lowering: TypeLowering,
+  lowering: Lowering,
   object: TypeModel,
   at: TypeAt & { readonly keys: readonly IndexKey[] },
 ): TypeModel | undefined {
@@ -51,7 +52,7 @@ const WILDCARD_KEYS: ReadonlyMap<string, IndexKey> = new Map<string, IndexKey>([
 ]);
 
 function typesAtKey(
-  lowering: TypeLowering,
+  lowering: Lowering,
   type: TypeModel,
   at: TypeAt & { readonly key: IndexKey },
 ): readonly (TypeModel | undefined)[] {
@@ -103,7 +104,7 @@ function typesAtKey(
  * lowered.
  */
 function propertyTypes(
-  lowering: TypeLowering,
+  lowering: Lowering,
   shape: Shape,
   name: string | undefined,
 ): readonly (TypeModel | undefined)[] | undefined {
@@ -122,7 +123,7 @@ function propertyTypes(
  * Lowers `keyof T`. Only the names of the properties are read, so their types need not be
  * supported.
  */
-export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: TypePlace): TypeModel | undefined {
+export function lowerKeyof(lowering: Lowering, node: TSTypeOperator, place: TypePlace): TypeModel | undefined {
   const type = lowering.lowerPart(node.typeAnnotation, place, '');
   if (type === undefined) return undefined;
   lowering.requireUntypedCodec();

@@ -1,15 +1,16 @@
 import type { TSTemplateLiteralType } from 'oxc-parser';
 import { scalar, type TypeModel, withoutLimits } from '../model.ts';
-import type { TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import { needsChecker } from './refusals.ts';
+import type { TypePlace } from './type-place.ts';
 
 /**
  * Lowers a template literal type, such as the type of all strings that begin with `user_`, to a
  * string with a pattern.
  */
 export function lowerTemplate(
-  lowering: TypeLowering,
+  lowering: Lowering,
   node: TSTemplateLiteralType,
   place: TypePlace,
 ): TypeModel | undefined {

@@ -10,12 +10,13 @@ import {
   withoutLimits,
 } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
-import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
+import type { Lowering } from './lowering.ts';
 import { REFUSED_SYNTAX, type TypeRefusal } from './refusals.ts';
 import { type ObjectType, objectBody } from './shapes.ts';
+import type { TypeAt, TypePlace } from './type-place.ts';
 
 /** Lowers `A | B`. */
-export function lowerUnion(lowering: TypeLowering, node: TSUnionType, place: TypePlace): TypeModel | undefined {
+export function lowerUnion(lowering: Lowering, node: TSUnionType, place: TypePlace): TypeModel | undefined {
   const memberNodes = flattenUnion(node.types).filter(({ type }) => type !== 'TSNeverKeyword');
   const nonNullishNodes = memberNodes.filter(({ type }) => type !== 'TSNullKeyword' && type !== 'TSUndefinedKeyword');
   const memberModels = nonNullishNodes.map((member, index) =>
@@ -46,7 +47,7 @@ function flattenUnion(types: readonly TSType[]): TSType[] {
  * `nullable` and `undefinable` wrappers around the result.
  */
 export function unionOf(
-  lowering: TypeLowering,
+  lowering: Lowering,
   types: readonly TypeModel[],
   { node, place }: TypeAt,
 ): TypeModel | undefined {
@@ -97,7 +98,7 @@ export const UNDEFINED_TYPE: TypeModel = { kind: 'choice', members: [] };
  * Combines the distinct members of a union into one type. The literals among them are merged into
  * one member, and the object types into another.
  */
-function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+function mergeMembers(lowering: Lowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   if (members.length === 1) return members[0] as TypeModel;
   const memberKinds: readonly string[] = members.map((member) => unwrapAlias(member).kind);
   const shapes = members.filter((_, index) => memberKinds[index] === 'shape');
@@ -127,7 +128,7 @@ function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at:
  * Creates a union whose values are sent in the self-describing format. With no members, it is
  * `never`.
  */
-export function describedUnion(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+export function describedUnion(lowering: Lowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   lowering.requireUntypedCodec();
   const type = lowering.shapes.create(at, {
     expression: { parts: members, text: (parts) => parts.join(' | ') || 'never' },
@@ -165,7 +166,7 @@ function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   return hasAllLiterals ? members[firstLiteralsIndex] : { kind: 'literals', values: uncoveredLiterals };
 }
 
-function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
+function mergeShapes(lowering: Lowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   if (members.some(isMixed)) return describedUnion(lowering, members, at);
   return lowering.shapes.create(at, {
     expression: { parts: members, text: (parts) => parts.join(' | ') },
@@ -183,7 +184,7 @@ function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: 
 
 /** Returns the body for a shape whose values have one of the given unnamed object types. */
 export function bodyOfObjects(
-  lowering: TypeLowering,
+  lowering: Lowering,
   objects: readonly ObjectType[],
   at: TypeAt & { readonly shape: Shape },
 ): ShapeBody {

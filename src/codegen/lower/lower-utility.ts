@@ -10,10 +10,11 @@ import {
 } from '../model.ts';
 import { literalText } from '../type-text.ts';
 import { optionality } from './lower-object.ts';
-import type { TypeAt, TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
 import { bodyOfObjects, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import { INHERITED_NAMES, inheritedName, needsChecker } from './refusals.ts';
 import { isObjectType, type ObjectType, type Selection } from './shapes.ts';
+import type { TypeAt, TypePlace, TypeReference } from './type-place.ts';
 
 const KEYED_TYPES: ReadonlySet<string> = new Set(['Pick', 'Omit', 'Record', 'Exclude', 'Extract']);
 
@@ -28,7 +29,7 @@ export const UTILITY_TYPES: ReadonlySet<string> = new Set([
 
 /** Lowers `Partial<T>`, `Pick<T, K>` and the like to the resulting type. */
 export function lowerUtility(
-  lowering: TypeLowering,
+  lowering: Lowering,
   { path, node, args }: TypeReference,
   place: TypePlace,
 ): TypeModel | undefined {
@@ -64,11 +65,11 @@ export function lowerUtility(
 
 /** Evaluates one use of a utility type, such as `Pick<User, 'id'>`. */
 class Utility {
-  readonly #lowering: TypeLowering;
+  readonly #lowering: Lowering;
   readonly #utilityName: string;
   readonly #typeLocation: TypeAt;
 
-  constructor(lowering: TypeLowering, name: string, { node, place }: TypeAt) {
+  constructor(lowering: Lowering, name: string, { node, place }: TypeAt) {
     this.#lowering = lowering;
     this.#utilityName = name;
     this.#typeLocation = { node, place: { ...place, naming: undefined } };

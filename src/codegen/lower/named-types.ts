@@ -1,16 +1,17 @@
 import type { TSType, TSTypeAliasDeclaration } from 'oxc-parser';
 import { type Constant, type Declaration, rangeOf } from '../definition-files.ts';
 import { docCommentBefore } from '../doc-comments.ts';
+import { toPascalCase } from '../identifiers.ts';
 import { nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
-import { toPascalCase } from '../type-text.ts';
 import { checkStrayTags, checkTags } from './doc-tags.ts';
 import { typeOfConstant, typeOfEnum, typeOfEnumObject, UNEVALUATED_NODE_TYPE } from './lower-constant.ts';
 import { withLimits } from './lower-limits.ts';
 import { lowerObject } from './lower-object.ts';
-import type { Naming, TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf } from './lower-union.ts';
+import type { Lowering } from './lowering.ts';
 import { REFUSED_SYNTAX, type TypeRefusal } from './refusals.ts';
 import { isObjectType } from './shapes.ts';
+import type { Naming, TypeAt, TypePlace } from './type-place.ts';
 
 /** One instantiation of a declared type: the declaration with one list of type arguments. */
 interface Instantiation {
@@ -26,14 +27,14 @@ interface Instantiation {
 
 /** Lowers declared types: each once, and a generic one once for each list of type arguments. */
 export class NamedTypes {
-  readonly #lowering: TypeLowering;
+  readonly #lowering: Lowering;
   /** The instantiations of each declaration, by the key of their type arguments. */
   readonly #instances = new Map<Declaration, Map<string, Instantiation>>();
   /** The shapes of recursive aliases that are still being lowered. */
   readonly #unfinishedShapes = new Set<Shape>();
   readonly #valueTypes = new Map<Constant | Declaration, TypeModel | undefined>();
 
-  constructor(lowering: TypeLowering) {
+  constructor(lowering: Lowering) {
     this.#lowering = lowering;
   }
 

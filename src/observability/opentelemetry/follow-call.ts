@@ -1,5 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import { type InterceptedCall, isStream, type Next } from '../../rpc/interceptors.ts';
+import type { InterceptedCall, Next } from '../../rpc/intercepted-call.ts';
+import { isStream } from '../../rpc/interceptors.ts';
 import { isHeld } from '../../rpc/streams/held-requests.ts';
 import { iteratorOf, keepErrors } from '../../rpc/streams/iteration.ts';
 import { isReplayable, toRequests } from '../../rpc/streams/request-source.ts';

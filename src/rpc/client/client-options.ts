@@ -3,7 +3,7 @@ import type { Logger } from '../../base/interfaces/environment.ts';
 import type { Pem } from '../../base/interfaces/transport.ts';
 import type { Deprecated } from '../../base/util/adapters.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
-import type { Interceptor } from '../interceptors.ts';
+import type { Interceptor } from '../intercepted-call.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
 import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../wire/frame.ts';
 

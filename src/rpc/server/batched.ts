@@ -6,8 +6,9 @@ import { systemClock } from '../../base/system/system-clock.ts';
 import { onAbort } from '../../base/util/abort.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { Deferred } from '../../base/util/wait.ts';
+import type { CallContext } from '../call-context.ts';
 import { resolveRuntime } from '../runtime.ts';
-import type { CallContext } from '../service.ts';
+import type { HandlerCall } from './handler-call.ts';
 import type { HandlerContext } from './handler-context.ts';
 
 /** The options that decide how calls are grouped into batches. */
@@ -197,7 +198,7 @@ function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void
 
 function logStuckBatch(batch: Batch): void {
   // A context that an interceptor or a test has created may lack these properties.
-  const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
+  const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext<HandlerCall>>;
   const logFields = { method, calls: batch.length, silentMs: STUCK_BATCH_MS };
   if (call === undefined) resolveRuntime({}).logger.error(STUCK_MESSAGE, logFields);
   else call.log.note('error', STUCK_MESSAGE, { key: method, fields: () => logFields });

@@ -5,7 +5,8 @@
 import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import { hashText } from '../../base/util/hash-text.ts';
 import type { Linked, LinkedList } from '../../base/util/lists.ts';
-import type { CallContext, MethodRegistration } from '../service.ts';
+import type { CallContext } from '../call-context.ts';
+import type { MethodRegistration } from '../service.ts';
 import { keyOf } from '../wire/method-key.ts';
 import type { HandlerCall } from './handler-call.ts';
 import { HandlerContext } from './handler-context.ts';
@@ -23,14 +24,14 @@ export class KeyedCall implements Linked<KeyedCall> {
    * The context that the server created for the call. An interceptor may give the handler a
    * different one.
    */
-  readonly own: HandlerContext;
+  readonly own: HandlerContext<HandlerCall>;
   readonly call: HandlerCall;
   readonly handle: () => unknown;
   list: LinkedList<KeyedCall> | undefined = undefined;
   previous: KeyedCall | undefined = undefined;
   next: KeyedCall | undefined = undefined;
 
-  constructor(key: string, own: HandlerContext, handle: () => unknown) {
+  constructor(key: string, own: HandlerContext<HandlerCall>, handle: () => unknown) {
     this.hash = hashText(key);
     this.own = own;
     this.call = own.call;

@@ -1,9 +1,19 @@
 import { performance } from 'node:perf_hooks';
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
 import { systemClock } from '../../base/system/system-clock.ts';
-import type { MethodRegistration } from '../service.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
-import type { HandlerContext } from './handler-context.ts';
+
+/** The part of a `MethodRegistration` that is watched. */
+interface WatchableMethod {
+  readonly method: { readonly name: string };
+  handle(input: never, context: object): unknown;
+}
+
+/** The part of a `HandlerContext` that tells the watch when its handler makes progress or ends. */
+interface WatchedContext {
+  readonly call: { onItem: (() => void) | undefined };
+  whenOver(task: () => void): void;
+}
 
 /**
  * Detects when a handler blocks the event loop for more than a second, and logs its method.
@@ -27,10 +37,10 @@ export class LoopWatch {
   #idleMs = 0;
 
   /** Returns a registration whose handler is watched for blocking the event loop. */
-  watch(registration: MethodRegistration, log: ThrottledLog): MethodRegistration {
+  watch<T extends WatchableMethod>(registration: T, log: ThrottledLog): T {
     const method: WatchedMethod = { name: registration.method.name, log, checksLeft: CHECKS_PER_TICK, running: 0 };
     const { handle } = registration;
-    const watchedHandler = (input: never, context: HandlerContext): unknown => {
+    const watchedHandler = (input: never, context: WatchedContext): unknown => {
       if (method.checksLeft <= 0) return handle(input, context);
       this.#beginWatching(method, context);
       try {
@@ -39,10 +49,10 @@ export class LoopWatch {
         this.#checkForBlocking(method);
       }
     };
-    return { ...registration, handle: watchedHandler } as MethodRegistration;
+    return { ...registration, handle: watchedHandler };
   }
 
-  #beginWatching(method: WatchedMethod, context: HandlerContext): void {
+  #beginWatching(method: WatchedMethod, context: WatchedContext): void {
     if (this.#timer === undefined) this.#startTimer();
     else this.#checkForBlocking(undefined);
     this.#activeMethods.add(method);

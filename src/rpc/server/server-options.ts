@@ -11,7 +11,7 @@ import {
   resolveTuning,
 } from '../client/client-options.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
-import type { Interceptor } from '../interceptors.ts';
+import type { Interceptor } from '../intercepted-call.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
 import { isBytes } from '../wire/values/built-ins.ts';
 

@@ -3,12 +3,14 @@
  * encoded bytes. This file decodes the messages for the interceptors, so that they see values as
  * they do with any other service.
  */
+
 import { isDeepStrictEqual } from 'node:util';
 import { changedError, isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
 import { ByteReader } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { responseError } from '../engine/server-call.ts';
-import type { InterceptedCall, Interceptor } from '../interceptors.ts';
+import type { InterceptedCall, Interceptor } from '../intercepted-call.ts';
+import type { HandlerCall } from '../server/handler-call.ts';
 import type { HandlerContext } from '../server/handler-context.ts';
 import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
 import { ReceivedUpload } from '../streams/upload.ts';
@@ -52,7 +54,7 @@ class CallMessages {
   #decodedRequest: { readonly value: unknown } | undefined;
 
   constructor(method: AnyMethod, call: InterceptedCall) {
-    const context = call.context as HandlerContext;
+    const context = call.context as HandlerContext<HandlerCall>;
     const readRequest = (): unknown => this.#readRequest();
     this.#method = method;
     this.#call = call;

@@ -9,6 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError, textOf } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import type { HandlerCall } from '../server/handler-call.ts';
 import type { HandlerContext } from '../server/handler-context.ts';
 import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../service.ts';
 import { type AnyMethod, bytesCodec, rawMethod } from '../wire/method.ts';
@@ -166,7 +167,7 @@ function relayMethod(registration: MethodRegistration, service: ThreadedService)
   return {
     ...registration,
     method: { ...described, request: bytesCodec, response: bytesCodec },
-    handle: (request: unknown, context: HandlerContext) =>
+    handle: (request: unknown, context: HandlerContext<HandlerCall>) =>
       service.pool.call({ method: threadMethod, request, context }),
     host: {
       attach: (server) => service.attach(server),

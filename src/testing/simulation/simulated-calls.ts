@@ -1,6 +1,7 @@
 import { ByteReader } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import type { SwimEffect } from '../../cluster/swim/effects.ts';
+import type { ReliablePingResult } from '../../cluster/swim/exchange.ts';
 import {
   joinReplyCodec,
   joinRequestCodec,
@@ -10,10 +11,25 @@ import {
   tagsReplyCodec,
   tagsRequestCodec,
 } from '../../cluster/swim/exchange.ts';
-import type { ReliablePingResult } from '../../cluster/swim/prober.ts';
+import type { Swim } from '../../cluster/swim/swim.ts';
 import type { TagsFetchResult } from '../../cluster/swim/tag-exchange.ts';
 import type { Codec } from '../../rpc/wire/method.ts';
-import type { NodeEnvironment, SimulatedNode } from './simulated-node.ts';
+
+/** The part of a `SimulatedNode` that its calls use. */
+interface CallingNode {
+  readonly swim: Swim;
+  readonly address: string;
+  readonly seeds: readonly string[];
+  readonly calls: SimulatedCalls;
+  callBytesSent: number;
+}
+
+/** The part of a `NodeEnvironment` that the calls of one node use. */
+interface CallEnvironment {
+  readonly queue: { readonly nowMs: number };
+  call(from: CallingNode, request: SimulatedCall): void;
+  resolve(nodeId: string): string | undefined;
+}
 
 /**
  * Makes and serves one simulated node's calls over the reliable transport: pings, joins, syncs of
@@ -24,15 +40,15 @@ export class SimulatedCalls {
   tagRequests = 0;
   /** The number of reliable pings that this node has sent. */
   pingsSent = 0;
-  readonly #node: SimulatedNode;
-  readonly #environment: NodeEnvironment;
+  readonly #node: CallingNode;
+  readonly #environment: CallEnvironment;
   readonly #applyEffects: (effects: readonly SwimEffect[]) => void;
   readonly #writer = new ByteWriter();
   readonly #joinResponders = new Map<number, (bytes: Uint8Array) => void>();
   #nextToken = 1;
 
   /** @param apply carries out the effects that the node's engine returns */
-  constructor(node: SimulatedNode, environment: NodeEnvironment, apply: (effects: readonly SwimEffect[]) => void) {
+  constructor(node: CallingNode, environment: CallEnvironment, apply: (effects: readonly SwimEffect[]) => void) {
     this.#node = node;
     this.#environment = environment;
     this.#applyEffects = apply;
@@ -167,3 +183,15 @@ export class SimulatedCalls {
 
 const SEEDS_AT_ONCE = 3;
 const CALL_TIMEOUT_MS = 2000;
+
+/**
+ * A simulated call over the reliable transport. `handle` runs on the receiving node, and the other
+ * two callbacks run on the calling node.
+ */
+export interface SimulatedCall {
+  readonly address: string;
+  readonly timeoutMs: number;
+  readonly handle: (server: CallingNode, respond: (bytes: Uint8Array) => void) => void;
+  readonly onResponse: (bytes: Uint8Array) => void;
+  readonly onFailure: () => void;
+}

@@ -18,7 +18,7 @@ import {
   type StallPlace,
   type WaitingInput,
 } from './event-queue.ts';
-import { SimulatedCalls } from './simulated-calls.ts';
+import { type SimulatedCall, SimulatedCalls } from './simulated-calls.ts';
 
 /**
  * One simulated node instance: a membership engine, and the driver that carries out the engine's
@@ -379,18 +379,6 @@ export interface NodeEnvironment {
   stepped(node: SimulatedNode): void;
   /** Records that a datagram was dropped, because the socket buffer of a stalled node was full. */
   recordOverflow(): void;
-}
-
-/**
- * A simulated call over the reliable transport. `handle` runs on the receiving node, and the other
- * two callbacks run on the calling node.
- */
-export interface SimulatedCall {
-  readonly address: string;
-  readonly timeoutMs: number;
-  readonly handle: (server: SimulatedNode, respond: (bytes: Uint8Array) => void) => void;
-  readonly onResponse: (bytes: Uint8Array) => void;
-  readonly onFailure: () => void;
 }
 
 /** An event that a simulated node has emitted, with its time. */

@@ -1,6 +1,7 @@
 import type { EventQueue } from './event-queue.ts';
+import type { SimulatedCall } from './simulated-calls.ts';
 import type { SimulatedNetwork } from './simulated-network.ts';
-import type { SimulatedCall, SimulatedNode } from './simulated-node.ts';
+import type { SimulatedNode } from './simulated-node.ts';
 
 /**
  * Delivers datagrams and calls between simulated nodes, with the delays and losses that the

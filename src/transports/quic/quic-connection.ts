@@ -11,7 +11,8 @@ import type {
 import { cutCloseReason } from '../checked-options.ts';
 import { isMachineUp } from '../machine-probe.ts';
 import { nextTick } from '../next-tick.ts';
-import type { EngineConnection, EngineEnd, EngineLane, QuicSocket } from './quic-engine.ts';
+import type { EngineConnection, EngineLane, QuicSocket } from './quic-engine.ts';
+import type { EngineEnd } from './quic-error.ts';
 import { toCloseInfo, tooManyLanes } from './quic-error.ts';
 
 export interface QuicConnectionOptions {

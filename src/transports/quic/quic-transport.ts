@@ -29,8 +29,8 @@ import { describeRefusal } from '../tls/tls-error.ts';
 import { watchForClosedPort } from './closed-port.ts';
 import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
-import { type EngineEnd, loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
-import { cannotSharePort, handshakeError, identityError, listenError } from './quic-error.ts';
+import { loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
+import { cannotSharePort, type EngineEnd, handshakeError, identityError, listenError } from './quic-error.ts';
 import { pinsOf, QuicSessions } from './quic-sessions.ts';
 
 /**

@@ -5,7 +5,7 @@ import { syncMethod, type WithKeys } from '../../../src/cluster/links/internal-c
 import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import type { SyncRequest } from '../../../src/cluster/swim/exchange.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import { ClusterNodes, eventually, type TestNode } from '../../support/cluster-nodes.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 

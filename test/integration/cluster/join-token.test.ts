@@ -5,9 +5,9 @@ import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { Server } from '../../../src/node/server.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { HandlerContext } from '../../../src/rpc/server/handler-context.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { available } from '../../support/transport-by-name.ts';
 

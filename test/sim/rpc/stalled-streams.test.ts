@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { Dice } from '../../fuzz/dice.ts';

@@ -8,13 +8,13 @@ import {
   securityMethod,
   syncMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
+import type { ClusterOptions, ClusterPeer } from '../../../src/cluster/options.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
-import { type ClusterPeer, NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
+import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import { Server } from '../../../src/node/server.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
 import type { Metadata } from '../../../src/rpc/wire/metadata.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt } from '../../support/test-nodes.ts';

@@ -3,8 +3,9 @@ import { describe, it } from 'node:test';
 import { inspect } from 'node:util';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
-import type { CallContext, ServiceRegistration } from '../../../src/rpc/service.ts';
+import type { ServiceRegistration } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

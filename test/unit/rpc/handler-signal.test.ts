@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { Client, type Interceptor, isStream, RpcError, Server } from '../../../src/index.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
 import { type CallContext, Client, type Interceptor, rawMethod, Server } from '../../../src/index.ts';
+import type { InheritedCallOptions } from '../../../src/rpc/call-context.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/rpc/engine/call-settings.ts';
-import type { InheritedCallOptions } from '../../../src/rpc/service.ts';
 import { FrameBuffer, FrameFlag, FrameType } from '../../../src/rpc/wire/frame.ts';
 import { VERSIONS, writeHello } from '../../../src/rpc/wire/hello.ts';
 import { NO_METADATA } from '../../../src/rpc/wire/metadata.ts';

@@ -4,7 +4,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import type { Interceptor } from '../../../src/rpc/intercepted-call.ts';
 import { responsesOf } from '../../../src/rpc/streams/iteration.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';

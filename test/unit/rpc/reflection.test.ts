@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { HealthClient } from '../../../src/rpc/health.ts';
-import type { Interceptor } from '../../../src/rpc/interceptors.ts';
+import type { Interceptor } from '../../../src/rpc/intercepted-call.ts';
 import { dynamicMethod, ReflectionClient, type ServiceDescription } from '../../../src/rpc/reflection.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { Server } from '../../../src/node/server.ts';
+import type { CallContext } from '../../../src/rpc/call-context.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import type { CallContext } from '../../../src/rpc/service.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

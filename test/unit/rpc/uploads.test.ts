@@ -9,7 +9,8 @@ import { joinCluster } from '../../../src/cluster.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { defineService, stream } from '../../../src/rpc/defined-service.ts';
-import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
+import type { Interceptor } from '../../../src/rpc/intercepted-call.ts';
+import { intercept } from '../../../src/rpc/interceptors.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { MediaClient, mediaMethods, mediaService } from '../../golden/codegen/generated/media/index.ts';
 

@@ -1,8 +1,8 @@
 import { hashText } from '../../../base/util/hash-text.ts';
 import { keepRecent } from '../../../base/util/lists.ts';
+import type { Candidate } from './candidate.ts';
 import { chooseByHash, mix } from './rendezvous.ts';
 import { MAX_PROMPT_BYTES, type Prompt, SentPrompts } from './sent-prompts.ts';
-import type { Candidate } from './strategies.ts';
 
 /**
  * Says which calls should go to the same worker: calls with the same string key, or calls whose

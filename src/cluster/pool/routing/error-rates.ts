@@ -1,4 +1,4 @@
-import type { Candidate } from './strategies.ts';
+import type { Candidate } from './candidate.ts';
 
 /**
  * Tracks the error rate of one method at each worker, counting errors of every code.

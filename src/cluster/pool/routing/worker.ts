@@ -2,7 +2,7 @@ import { hashText } from '../../../base/util/hash-text.ts';
 import type { NodeInfo, Tags } from '../../swim/node-info.ts';
 import { hasSameServices } from '../../swim/services.ts';
 import { hasSameTags } from '../../swim/tags.ts';
-import type { Candidate } from './strategies.ts';
+import type { Candidate } from './candidate.ts';
 
 /** A node of the cluster that serves calls. */
 export interface Worker extends Candidate {

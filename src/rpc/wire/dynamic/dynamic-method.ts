@@ -6,6 +6,7 @@ import {
   type LayoutType,
   type LayoutTypes,
   layoutText,
+  type ResolvedType,
   readLayoutType,
   resolveReference,
 } from '../type-layout/layout.ts';
@@ -91,6 +92,3 @@ export function createResolver(types: LayoutTypes): (type: LayoutType) => Resolv
     return resolvedType;
   };
 }
-
-/** A layout type after its references have been resolved. */
-export type ResolvedType = Exclude<LayoutType, { readonly kind: 'reference' }>;

@@ -1,4 +1,5 @@
 import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-reader.ts';
+import type { ResolvedType } from '../type-layout/layout.ts';
 import {
   isDescribed,
   type LayoutComposite,
@@ -23,7 +24,6 @@ import {
 import { readBoolean, readLiteral } from '../values/scalars.ts';
 import { readText } from '../values/text.ts';
 import { optionalWords, tupleParts } from '../values/type-parts.ts';
-import type { ResolvedType } from './dynamic-method.ts';
 import { literalJson, readScalar, toJson, toObject } from './json-scalars.ts';
 
 /** Decodes the binary encoding of generated code into JSON values, guided by a layout. */

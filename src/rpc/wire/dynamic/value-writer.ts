@@ -1,5 +1,6 @@
 import { MalformedBytesError } from '../../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+import type { ResolvedType } from '../type-layout/layout.ts';
 import {
   isDescribed,
   type LayoutComposite,
@@ -16,7 +17,6 @@ import { conform } from '../values/conform.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
 import { memoize, optionalWords, tupleParts } from '../values/type-parts.ts';
-import type { ResolvedType } from './dynamic-method.ts';
 import { findScalar, isLiteralJson, type JsonScalar, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { reviveJson } from './revive-json.ts';
 import { fromSchemaJson } from './schema-json.ts';

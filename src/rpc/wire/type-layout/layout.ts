@@ -373,3 +373,6 @@ const NAME_PATTERN = /[A-Za-z_$][\w$]*/uy;
 const STRING_PATTERN = /"(?:[^"\\]|\\.)*"|'[^'"\\\p{C}]*'/uy;
 const NUMBER_PATTERN = /-?\d+(?:(n)\b|(?:\.\d+)?(?:e[+-]?\d+)?)/uy;
 const BOOLEAN_PATTERN = /(?:true|false)\b/uy;
+
+/** A layout type after its references have been resolved. */
+export type ResolvedType = Exclude<LayoutType, { readonly kind: 'reference' }>;

@@ -6,7 +6,7 @@ import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluste
 import type { Strategy } from '../../../../src/cluster/pool/routing/strategies.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { CallOptions } from '../../../../src/rpc/channel.ts';
-import type { Interceptor } from '../../../../src/rpc/interceptors.ts';
+import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
 import type { Metadata } from '../../../../src/rpc/wire/metadata.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';

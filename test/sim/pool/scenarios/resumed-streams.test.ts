@@ -5,9 +5,9 @@ import type { ClusterMembership } from '../../../../src/cluster/cluster-membersh
 import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { Server } from '../../../../src/node/server.ts';
+import type { CallContext } from '../../../../src/rpc/call-context.ts';
 import type { RequestOrStream, StreamOptions } from '../../../../src/rpc/channel.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import type { CallContext } from '../../../../src/rpc/service.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 import { startPair } from '../../../support/test-pair.ts';

@@ -5,8 +5,8 @@ import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
 import type { StrategyName } from '../../../../src/cluster/pool/routing/strategies.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import type { CallContext } from '../../../../src/rpc/call-context.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import type { CallContext } from '../../../../src/rpc/service.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

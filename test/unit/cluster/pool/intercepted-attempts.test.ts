@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { Deferred } from '../../../../src/base/util/wait.ts';
 import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { Interceptor } from '../../../../src/rpc/interceptors.ts';
+import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { countTo } from '../../../support/stream-handlers.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';

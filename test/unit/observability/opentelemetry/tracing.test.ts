@@ -6,10 +6,10 @@ import { ParentBasedSampler, SamplingDecision } from '@opentelemetry/sdk-trace-n
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { Server } from '../../../../src/node/server.ts';
 import { traceRpcNet } from '../../../../src/opentelemetry.ts';
+import type { CallContext } from '../../../../src/rpc/call-context.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import { HealthClient } from '../../../../src/rpc/health.ts';
-import type { Interceptor } from '../../../../src/rpc/interceptors.ts';
-import type { CallContext } from '../../../../src/rpc/service.ts';
+import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { recordSpans, spanTree } from '../../../support/recorded-spans.ts';

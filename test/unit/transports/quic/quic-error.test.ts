@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import type { ErrorCode } from '../../../../src/base/errors/codes.ts';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { CloseInfo } from '../../../../src/base/interfaces/transport.ts';
-import type { EngineEnd } from '../../../../src/transports/quic/quic-engine.ts';
+import type { EngineEnd } from '../../../../src/transports/quic/quic-error.ts';
 import {
   type DialTarget,
   handshakeError,

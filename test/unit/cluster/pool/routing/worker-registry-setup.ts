@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { RpcError } from '../../../../../src/base/errors/rpc-error.ts';
-import type { Candidate, Strategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
+import type { Candidate } from '../../../../../src/cluster/pool/routing/candidate.ts';
+import type { Strategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
 import type { TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
 import type { WorkerEvent } from '../../../../../src/cluster/pool/routing/worker.ts';
 import {

@@ -1,0 +1,29 @@
+import type { CallMeter } from '../../rpc/meters/call-meter.ts';
+import type { Runtime } from '../../rpc/runtime.ts';
+import type { SubscribeOptions } from '../events/event-hub.ts';
+import type { ClusterEvent } from '../events/net-events.ts';
+import type { HostServer } from '../host-server.ts';
+import type { ClusterSecurity } from '../security/cluster-security.ts';
+import type { NodeInfo, Tags } from '../swim/node-info.ts';
+import type { SwimStats } from '../swim/swim.ts';
+import type { DrillOptions } from './drill.ts';
+
+/** The part of `ClusterMembership` that operators can read and change. That class documents the members. */
+export interface InspectedCluster {
+  readonly runtime: Runtime;
+  readonly server: HostServer;
+  readonly security: ClusterSecurity;
+  readonly callsMade: CallMeter;
+  localNodeId(): string;
+  nodes(): readonly NodeInfo[];
+  node(nodeId: string): NodeInfo | undefined;
+  phi(nodeId: string): number | undefined;
+  hasQuorum(): boolean;
+  stats(): SwimStats;
+  subscribe(listener: (event: ClusterEvent) => void, options?: SubscribeOptions): () => void;
+  events(): AsyncIterableIterator<ClusterEvent>;
+  onExpulsion(listener: (nodeId: string) => void): () => void;
+  updateTags(tags: Tags): void;
+  removeTag(key: string): void;
+  drill(options: DrillOptions): Promise<void>;
+}
