@@ -24,6 +24,7 @@ export interface ShopService extends Service<ShopError> {
   echo(values: Values): Promise<Values>;
   find(): Promise<Date | undefined>;
   clear(): Promise<void>;
+  list(limit?: number): Promise<void>;
   watch(): Stream<Date | undefined>;
   add(at: Date, file: Stream<Uint8Array>): Promise<Date>;
   archive(): Stream<Uint8Array>;
@@ -94,6 +95,9 @@ declare function same<A, B>(...proof: [A, B] extends [B, A] ? (0 extends 1 & A ?
 
 const values = await generated.call('echo', null as never);
 await generated.call('echo', { values });
+await generated.call('echo', { values: { ...values, byText: { a: new Date() }, set: [1n] } });
+await generated.call('clear', {});
+await generated.call('list');
 same<typeof values.byText, Record<string, string>>();
 same<typeof values.byNumber, [number, string][]>();
 same<typeof values.absent, string | undefined>();

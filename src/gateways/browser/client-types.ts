@@ -97,13 +97,22 @@ type Sendable<T, TSource extends Source> = unknown extends T
       ? T | string
       : T extends ArrayBufferView | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
         ? TSource extends 'generated'
-          ? T | AsJson<T>
+          ? T | SendableItems<T>
           : { readonly 'a schema cannot read this type from JSON: declare an array or a record': never }
         : T extends readonly unknown[]
           ? T[number][] extends T
             ? readonly Sendable<T[number], TSource>[]
             : { readonly [Index in keyof T]: Sendable<T[Index], TSource> }
           : { readonly [Name in keyof T]: Sendable<T[Name], TSource> };
+
+type SendableItems<T> =
+  T extends ReadonlyMap<infer Key, infer Value>
+    ?
+        | readonly (readonly [Sendable<Key, 'generated'>, Sendable<Value, 'generated'>])[]
+        | ([Key] extends [string] ? { readonly [Name in Key]?: Sendable<Value, 'generated'> } : never)
+    : T extends ReadonlySet<infer Item>
+      ? readonly Sendable<Item, 'generated'>[]
+      : AsJson<T>;
 
 /** The request of a method, or the parameters of an upload, as a page passes them. */
 export type HttpRequestOf<TMethod> = Sendable<ParametersOf<TMethod>, SourceOf<TMethod>>;
@@ -160,9 +169,19 @@ type NamesOf<TMethods, TKind> = {
   [Name in keyof TMethods & string]: [KindOf<TMethods[Name]>] extends [TKind] ? Name : never;
 }[keyof TMethods & string];
 
-type ArgumentsOf<TMethod> =
+type ArgumentsOf<TMethod, TRequest = HttpRequestOf<TMethod> | EmptyRequestOf<TMethod>> =
   IsUpload<TMethod> extends true
-    ? [request: HttpRequestOf<TMethod>, options: HttpRequestOptions & { readonly file: Blob }]
-    : undefined extends ParametersOf<TMethod>
-      ? [request?: HttpRequestOf<TMethod>, options?: HttpRequestOptions & { readonly file?: never }]
-      : [request: HttpRequestOf<TMethod>, options?: HttpRequestOptions & { readonly file?: never }];
+    ? [request: TRequest, options: HttpRequestOptions & { readonly file: Blob }]
+    : undefined extends TRequest
+      ? [request?: TRequest, options?: HttpRequestOptions & { readonly file?: never }]
+      : [request: TRequest, options?: HttpRequestOptions & { readonly file?: never }];
+
+/** A generated method without required parameters takes `undefined` and `{}` alike. */
+type EmptyRequestOf<TMethod> =
+  SourceOf<TMethod> extends 'generated'
+    ? undefined extends ParametersOf<TMethod>
+      ? Record<string, never>
+      : Empty extends ParametersOf<TMethod>
+        ? undefined
+        : never
+    : never;

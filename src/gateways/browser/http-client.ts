@@ -5,6 +5,7 @@ import type { HttpClient } from './client-types.ts';
 import { parseBytes } from './json-values.ts';
 import { type HttpRequestOptions, PageCall, type PageCallOptions } from './page-call.ts';
 import { BYTES_RESULT_TYPE, DOWNLOAD_TYPE } from './protocol.ts';
+import { readDownload } from './read-body.ts';
 import { readStream } from './read-stream.ts';
 
 /** The options of {@link httpClient}. They apply to all calls. */
@@ -52,7 +53,11 @@ async function readResult(call: PageCall): Promise<unknown> {
     const response = await call.send('application/json');
     const type = response.ok ? (response.headers.get('content-type') ?? '') : '';
     if (response.status === 204) return undefined;
-    if (type === DOWNLOAD_TYPE) return new Uint8Array(await call.receive(response.arrayBuffer()));
+    if (type === DOWNLOAD_TYPE) {
+      const chunks: Uint8Array[] = [];
+      for await (const chunk of readDownload(call, response)) chunks.push(chunk);
+      return new Uint8Array(await new Blob(chunks).arrayBuffer());
+    }
     if (type.startsWith('text/event-stream')) throw call.wrongKindError('stream');
     if (!type.startsWith('application/json')) throw await call.responseError(response);
     const json = call.parse(await call.receive(response.text()));

@@ -9,8 +9,15 @@ export const CLIENT_PARAMETER = ';client=rpcnet';
 /** The field of an upload's form that holds all parameters as JSON. */
 export const PARAMETERS_FIELD = '$parameters';
 
-/** The media type of every download, so that a proxy's page is never mistaken for a file. */
-export const DOWNLOAD_TYPE = 'application/octet-stream';
+/**
+ * The media type of every download. The body is a series of frames, each with its length in the
+ * first {@link FRAME_HEAD_BYTES}, and an empty frame marks its end. Without that mark, a download
+ * that is cut off behind a proxy that speaks HTTP/1.0 would look complete.
+ */
+export const DOWNLOAD_TYPE = 'application/vnd.rpcnet.frames';
+
+/** The size of a frame's length, which is big-endian. */
+export const FRAME_HEAD_BYTES = 4;
 
 /** The media type of a result that is bytes, and is sent as a JSON string in base64. */
 export const BYTES_RESULT_TYPE = 'application/json;encoding=base64';

@@ -2,6 +2,7 @@ import { expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
 import { isBytes } from '../../rpc/wire/values/built-ins.ts';
+import { FRAME_HEAD_BYTES } from '../browser/protocol.ts';
 import type { Events } from './event-stream.ts';
 
 /** Options for sending a method's bytes as a file download. */
@@ -76,6 +77,29 @@ export async function openDownload(
       await items.return?.();
       return DONE;
     },
+    [Symbol.asyncIterator]: () => body,
+  };
+  return body;
+}
+
+/** Puts the chunks of a download into the frames that `httpClient` expects. See `DOWNLOAD_TYPE`. */
+export function withFrames(download: Events): Events {
+  let hasEnded = false;
+  const body: Events = {
+    async next() {
+      while (!hasEnded) {
+        const { done, value } = await download.next();
+        hasEnded = done === true;
+        const bytes = done ? new Uint8Array() : (value as Uint8Array);
+        // An empty chunk is skipped, because an empty frame marks the end.
+        if (bytes.length === 0 && !done) continue;
+        const head = Buffer.alloc(FRAME_HEAD_BYTES);
+        head.writeUInt32BE(bytes.length);
+        return { value: Buffer.concat([head, bytes]) };
+      }
+      return DONE;
+    },
+    return: () => download.return(),
     [Symbol.asyncIterator]: () => body,
   };
   return body;

@@ -83,6 +83,15 @@ describe('a call of a page', () => {
       assert.deepEqual(await api.call('echo', value), value);
   });
 
+  it('sends undefined also through a middleware that turns an empty body into {}', async (t) => {
+    const { listener } = gatewayOf(t, {}, { echo: true });
+    const { api } = await site(t, async (request, response) => {
+      await all(request);
+      listener(Object.assign(request, { body: {} }), response);
+    });
+    assert.equal(await api.call('echo'), undefined);
+  });
+
   it('goes to the path that the client was told', async (t) => {
     const gateway = gatewayOf(t, {}, {}).route('/api/v2/say', album.methods.echo);
     const { api } = await site(t, gateway.listener, { paths: { echo: '/v2/say' } });
@@ -166,6 +175,12 @@ describe('the files of a page', () => {
     assert.equal((await items.next()).value, 300_000);
     cut();
     await assert.rejects(items.next(), { code: 'UNAVAILABLE' });
+  });
+
+  it('arrive whole, also with empty chunks', async (t) => {
+    const chunks = [new Uint8Array(), Buffer.alloc(300_000, 'abc'), new Uint8Array(), Buffer.of(1)];
+    const { api } = await serve(t, { archive: () => chunks }, { archive: { download: {} } });
+    assert.deepEqual(Buffer.concat(await all(api.stream('archive'))), Buffer.concat(chunks));
   });
 
   for (const settings of [true, { download: { contentType: 'text/html' } }])
