@@ -1,5 +1,5 @@
 import type { SwimContext } from './context.ts';
-import { type MemberRecord, SEED_REPLY_TIMEOUT_MS } from './exchange.ts';
+import type { MemberRecord } from './exchange.ts';
 import type { Gossip } from './gossip.ts';
 import type { LocalNode } from './local-node.ts';
 import { createMember, hasAddress, type Member, resetTags, toNodeInfo, toRecord } from './member.ts';
@@ -233,7 +233,7 @@ export class ClusterView {
 
   #addAlive(record: MemberRecord, now: number): void {
     const member = createMember({ ...record, state: 'alive' }, { nowMs: now, isLocal: false });
-    member.joiningUntilMs = now + SEED_REPLY_TIMEOUT_MS;
+    member.joinedAtMs = now;
     this.#addMember(member);
     this.#announceJoin(member);
   }
@@ -257,7 +257,8 @@ export class ClusterView {
     member.loadAtMs = undefined;
     member.lastContactMs = undefined;
     member.lastCallMs = undefined;
-    member.joiningUntilMs = now + SEED_REPLY_TIMEOUT_MS;
+    member.hasGossiped = false;
+    member.joinedAtMs = now;
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
     phi.add(member.nodeId);

@@ -33,12 +33,10 @@ export interface Member extends Mutable<HeldTags> {
   lastContactMs: number | undefined;
   /** When a call or a response last arrived from the member over the reliable transport. */
   lastCallMs: number | undefined;
-  /**
-   * Until when the member may still be waiting for its seed's reply. Such a node lacks the gossip key,
-   * so it can neither respond to a ping nor refute a suspicion. Undefined once the local node has heard
-   * gossip from this instance.
-   */
-  joiningUntilMs: number | undefined;
+  /** When the local node learned that this instance of the member is alive. */
+  joinedAtMs: number;
+  /** Whether this instance has shown that it has the gossip key. A call does not show that. */
+  hasGossiped: boolean;
   stateSinceMs: number;
   /**
    * Whether subscribers have received `nodeJoined` for this member, so that `nodes()` lists it. For
@@ -77,7 +75,8 @@ export function createMember(
     loadAtMs: undefined,
     lastContactMs: undefined,
     lastCallMs: undefined,
-    joiningUntilMs: undefined,
+    joinedAtMs: Number.NEGATIVE_INFINITY,
+    hasGossiped: false,
     stateSinceMs: options.nowMs,
     isAnnounced: false,
     isLocal: options.isLocal,
@@ -90,7 +89,7 @@ export function createMember(
 /** Records a datagram, a sync or a join reply from a member, which shows that it has the gossip key. */
 export function recordGossipFrom(member: Member, now: number): void {
   member.lastContactMs = now;
-  member.joiningUntilMs = undefined;
+  member.hasGossiped = true;
 }
 
 /** Returns the snapshot of a member that is passed to the application. */

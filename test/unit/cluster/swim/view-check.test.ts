@@ -92,26 +92,40 @@ describe('the datagrams of a node with 200 peers', () => {
 
 describe("a silent node that may still wait for its seed's reply", () => {
   const PROBING = ['probe', 'probeDirect', 'probeVerdict'];
+  const join = (engine, nodeId) =>
+    engine.take(
+      engine.swim.handleJoinRequest({ ...engine.swim.createJoinRequest(), self: recordOf(nodeId) }, 1, engine.now),
+    );
   const introductions = {
-    'by its seed': (engine) =>
-      engine.take(engine.swim.handleJoinRequest({ ...engine.swim.createJoinRequest(), self: recordOf('new') }, 1, 0)),
-    'by another member': (engine) => engine.meet('seed').receive('seed', aliveOf('new')),
-    'after a restart': (engine) => engine.meet('seed', 'new').receive('seed', aliveOf('new', { epoch: EPOCH + 1 })),
+    'by its seed': join,
+    'by another member': (engine, nodeId) => engine.meet('seed').receive('seed', aliveOf(nodeId)),
+    'after a restart': (engine, nodeId) =>
+      engine.meet('seed', nodeId).receive('seed', aliveOf(nodeId, { epoch: EPOCH + 1 })),
   };
+  const nodeIds = Array.from({ length: 50 }, (_, index) => `n${index}`);
+  const suspectsOf = (engine) => nodeIds.filter((nodeId) => engine.stateOf(nodeId) !== 'alive');
+
   for (const [name, introduce] of Object.entries(introductions))
-    it(`is known at once, and is suspected only after the reply's timeout: ${name}`, () => {
+    it(`is known at once, and among 50 joins is suspected only after the reply's timeout: ${name}`, () => {
       const engine = new EngineUnderTest();
-      introduce(engine);
+      for (const nodeId of nodeIds) introduce(engine, nodeId);
       engine.pass(19_000, ...PROBING);
-      assert.equal(engine.stateOf('new'), 'alive');
+      assert.deepEqual(suspectsOf(engine), []);
       engine.pass(30_000, ...PROBING);
-      assert.equal(engine.stateOf('new'), 'suspect');
+      assert.notDeepEqual(suspectsOf(engine), []);
     });
 
   it('is suspected as usual once it has sent gossip', () => {
     const engine = new EngineUnderTest();
-    introductions['by its seed'](engine);
-    engine.meet('new').pass(2_000, ...PROBING);
+    for (const nodeId of nodeIds) join(engine, nodeId);
+    engine.meet(...nodeIds).pass(2_000, ...PROBING);
+    assert.notDeepEqual(suspectsOf(engine), []);
+  });
+
+  it('is suspected as usual if it joins alone, so that its death does not hold up handoffs', () => {
+    const engine = new EngineUnderTest();
+    join(engine, 'new');
+    engine.pass(2_000, ...PROBING);
     assert.equal(engine.stateOf('new'), 'suspect');
   });
 });
