@@ -53,11 +53,14 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
   const warnIf = (condition: boolean, text: string): Cell => (condition ? { text, style: 'warning' } : text);
   const hasModels = services.some(({ name }) => isModelRow(name));
   const rows = services.map((service): readonly Cell[] => {
-    const { usedSlots, capacity, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
+    const { usedSlots, capacity, stuckHandlers, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
+    const slotsText = capacity === undefined ? String(usedSlots) : `${usedSlots} of ${capacity}`;
     return [
       service.name || '(no name)',
       String(service.workers),
-      capacity === undefined ? String(usedSlots) : warnIf(usedSlots >= capacity, `${usedSlots} of ${capacity}`),
+      stuckHandlers
+        ? warnIf(true, `${slotsText}, ${stuckHandlers} stuck`)
+        : warnIf(usedSlots >= (capacity ?? Number.POSITIVE_INFINITY), slotsText),
       warnIf(waitingCalls > 0, String(waitingCalls)),
       waitingCalls === 0 ? '-' : warnIf(true, formatMs(service.longestWaitMs)),
       ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : formatMs(ms))),

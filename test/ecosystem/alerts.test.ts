@@ -95,6 +95,10 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
       'only internal calls wait': { rpcnet_client_waiting_calls: '1x20' },
     },
   },
+  RpcNetHandlersStuck: {
+    fires: { 'a handler never ends': { 'rpcnet_service_stuck_handlers{rpc_service="A"}': '0x5 1x15' } },
+    quiet: { 'a handler ends two minutes late': { 'rpcnet_service_stuck_handlers{rpc_service="A"}': '0x5 1 1 0x13' } },
+  },
   RpcNetNodesFailed: {
     fires: { 'a node crashes': { [nodes('failed')]: '0x5 1x15' } },
     quiet: {

@@ -31,7 +31,7 @@ function serviceRow(service, hasModels) {
   const waitingClass = waitingCalls > 0 ? 'warn' : '';
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
-    <td class="slots">${slotUsage(service)}</td>
+    <td class="slots">${slotUsage(service)}${stuckNote(service)}</td>
     <td data-label="Workers">${service.workers.toLocaleString('en')}</td>
     <td data-label="Waiting" class=${waitingClass}>${waitingCalls.toLocaleString('en')}</td>
     <td data-label="Longest wait" class=${waitingClass}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
@@ -48,6 +48,12 @@ function serviceRow(service, hasModels) {
  */
 function failedCell(label, share) {
   return html`<td data-label=${label} class=${share ? 'bad' : ''}>${share === undefined ? '–' : shareText(share)}</td>`;
+}
+
+/** @param {ServiceOverview} service */
+function stuckNote({ stuckHandlers }) {
+  if (!stuckHandlers) return nothing;
+  return html`, <span class="bad" title="Handlers that still run long after their calls have ended. The worker's log names the method.">${stuckHandlers} stuck</span>`;
 }
 
 /** @param {ServiceOverview} service */

@@ -32,6 +32,12 @@ groups:
           {
             summary: "Calls of {{ $labels.node }} wait for {{ $labels.rpc_service }} all the time: add workers if all slots are in use; with @ownerOf, also look for a slow handoff or an unresponsive owner",
           }
+      - alert: RpcNetHandlersStuck
+        expr: rpcnet_service_stuck_handlers > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} handlers of {{ $labels.rpc_service }} at {{ or $labels.node $labels.instance }} hold slots although their calls have ended: the log names the method, and a restart frees the slots"
       - alert: RpcNetNodesFailed
         expr: max(delta(rpcnet_cluster_nodes{state="failed"}[1h])) > 0
         for: 5m
