@@ -2,8 +2,9 @@
 import crypto from 'node:crypto';
 import { syncBuiltinESMExports } from 'node:module';
 import fc from 'fast-check';
+import { DEFAULT_SEED } from './bundled-sources.mjs';
 
-export const seed: number = Number(process.env.SEED ?? 4);
+export const seed: number = Number(process.env.SEED ?? DEFAULT_SEED);
 
 fc.configureGlobal({ seed });
 

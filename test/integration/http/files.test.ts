@@ -9,6 +9,7 @@ import { z } from 'zod';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
+import { DEFAULT_SEED } from '../../support/bundled-sources.mjs';
 
 const Bytes = stream(z.instanceof(Uint8Array));
 const Settings = z.object({ width: z.number().default(1), loud: z.boolean().optional() });
@@ -274,6 +275,7 @@ describe('the file of a form', () => {
           });
         },
       ),
+      { seed: Number(process.env.SEED ?? DEFAULT_SEED) },
     );
   });
 });

@@ -132,7 +132,7 @@ for (const callerKind of ['member', 'pool']) {
       for (const nodeId of 'ab') await feeds.subscribe(nodeId, RESUME);
       for (const nodeId of 'ab') feeds.network.crash(nodeId);
       for (const nodeId of 'ab') await feeds.untilFailed(nodeId);
-      await feeds.network.advance(1_000);
+      await feeds.network.advance(3_000);
       assert.equal(feeds.runs.length, 4);
     });
 

@@ -45,6 +45,15 @@ describe('a node with readOnlyWithoutQuorum', () => {
     await network.run(client.close());
   });
 
+  it('takes them during the grace time, even if the membership changes then', async () => {
+    const { network, nodes } = await cluster(5, { readOnlyWithoutQuorum: true, tuning: { partitionGraceMs: 30_000 } });
+    network.partition(idsOf(nodes.slice(0, 3)), idsOf(nodes.slice(3)));
+    await network.advance(20_000);
+    await network.node('late', { seeds: ['n3:1000'] }).then(({ cluster }) => network.run(cluster.leave()));
+    await network.advance(1_000);
+    assert.deepEqual([nodes[3].cluster.hasQuorum(), nodes[3].server.isReadOnly], [false, false]);
+  });
+
   it('takes them again when one of the remaining nodes forgets the missing ones', async () => {
     const { network, left } = await twoOfFive();
     assert.deepEqual([...(left[0]?.cluster.forgetMissingNodes() ?? [])].sort(), ['n2', 'n3', 'n4']);

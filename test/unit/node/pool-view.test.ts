@@ -43,6 +43,16 @@ async function connect() {
 }
 
 describe('a node that streams its view', () => {
+  it("ends an open view when its caller's certificate is expelled", async () => {
+    const { cluster, network, seed } = await connect();
+    await cluster.worker('a');
+    const runtime = network.host('other', { commonName: 'a', subjectNames: ['URI:rpcnet:node:a'] });
+    const view = new Client('seed:1', { ...runtime.identity, runtime }).stream(RAW_VIEW, openStream([]));
+    await network.run(view.next());
+    const ended = assert.rejects(readAll(view), { code: 'PERMISSION_DENIED' });
+    await network.run(Promise.all([seed.cluster.security.expel('a'), ended]), 10_000);
+  });
+
   it('sends nothing to an idle caller until a member changes, and then only that member', async () => {
     const { cluster, network, dial } = await connect();
     const parts: Uint8Array[] = [];

@@ -261,7 +261,8 @@ describe('a worker that stays full', () => {
         await network.advance(1_000);
       }
     }
-    assert.ok(worker.server.connectionCount <= before, `${worker.server.connectionCount} after ${before}`);
+    // The connection of a sync may happen to be open.
+    assert.ok(worker.server.connectionCount <= before + 1, `${worker.server.connectionCount} after ${before}`);
   });
 });
 

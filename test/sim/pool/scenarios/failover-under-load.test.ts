@@ -73,7 +73,8 @@ describe('idempotent calls in a busy pool', () => {
           }),
         ),
       );
-      assert.equal(await network.run(call, 2_000), kind === 'unary' ? other : `123 at ${other}`);
+      // `AttemptMonitor` polls every 2 s, and the call then waits for a slot and runs.
+      assert.equal(await network.run(call, 3_500), kind === 'unary' ? other : `123 at ${other}`);
     });
 });
 

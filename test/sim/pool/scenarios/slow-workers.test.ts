@@ -32,10 +32,9 @@ describe('a call that stays silent although others were quick', () => {
 });
 
 describe('one of 8 workers', () => {
-  it('that is 10 times slower than the others hardly changes the 99th percentile', async () => {
-    const usual = await measure({ sickMs: (ms) => ms });
-    const { p99 } = await measure({ sickMs: (ms) => 10 * ms });
-    assert.ok(p99 <= 1.3 * usual.p99, `${p99} ms instead of ${usual.p99}`);
+  it('that is 10 times slower than the others gets under a quarter of its share of the calls', async () => {
+    const { leastShare, errors } = await measure({ sickMs: (ms) => 10 * ms });
+    assert.ok(leastShare < 1 / 32 && errors === 0, `a share of ${leastShare}, and ${errors} errors`);
   });
 
   it('that stalls now and then delays few calls with hedging, which makes at most 5 % more calls', async () => {
@@ -126,7 +125,9 @@ async function unevenPool({ callers, together, longShare }: UnevenLoad): Promise
     await network.run(Promise.all(Array.from({ length: callers }, caller)), 600_000);
     return [...ejected];
   };
-  await ejectedDuring(200);
+  // Until a long call has ended, long calls count as hanging, and can get a healthy worker ejected.
+  // That worker stays half-open until its next call succeeds, which the second round ensures.
+  for (let round = 0; round < 2; round++) await ejectedDuring(200);
   return { hang: (nodeId) => void hanging.add(nodeId), ejectedDuring };
 }
 

@@ -10,6 +10,8 @@ describe('keys are served again within 30 s, with a warning,', () => {
       'abcde',
       'a',
       async (rooms) => {
+        // A worker does not miss nodes that it has known for less than 3 s.
+        await rooms.sleep(5_000);
         for (const nodeId of 'bcde') rooms.kill(nodeId, 'crash');
         await rooms.sleep(6_000);
       },

@@ -114,7 +114,8 @@ describe('a retry', () => {
       state.fault = FAULTS.throws;
       good.server.setReadOnly('a test');
       if (isKnown) await assert.rejects(pool.network.run(call({ nodeId: 'good', timeoutMs: 100 })));
-      pool.network.clock.schedule(1_000, () => good.server.setReadOnly(undefined));
+      // This is earlier than the end of the shortest pause that a read-only server asks for.
+      pool.network.clock.schedule(300, () => good.server.setReadOnly(undefined));
       assert.equal(String(await pool.network.run(call())), 'good');
       assert.deepEqual(pool.runs, ['bad', 'good']);
     });

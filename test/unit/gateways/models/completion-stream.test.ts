@@ -158,6 +158,14 @@ describe('a streamed completion', () => {
       assert.equal(passed, stream.failure ? '' : `${text}\n\n`);
     });
 
+  it('makes progress with each token, so that a healthy stream never counts as stalled', () => {
+    const stream = streamOf(CHAT);
+    for (let count = 1; count <= 20; count++) {
+      stream.pass(event({ content: `word${count}` }));
+      assert.equal(stream.progress, count);
+    }
+  });
+
   it('makes no progress by comments and pings', () => {
     const stream = streamOf(CHAT);
     stream.pass(event({ content: 'The' }));

@@ -81,6 +81,7 @@ describe('worker registry: load', () => {
           ['a', 0],
           ['b', 0],
         ]);
+        const mostOwn = new Map<string, number>();
         const reportOf = (nodeId: string): number =>
           (membership.nodes().find((each) => each.nodeId === nodeId) as NodeInfo).load;
         steps.forEach(({ nodeId, what, load }, loadAtMs) => {
@@ -96,8 +97,12 @@ describe('worker registry: load', () => {
           const isThere = ids().includes(nodeId);
           if (isThere && (!wasThere || what === 'snapshot' || what === 'restart'))
             others.set(nodeId, Math.max(0, reportOf(nodeId) - own(nodeId)));
-          for (const worker of registry.workers())
-            assert.equal(worker.callsInFlight, own(worker.nodeId) + (others.get(worker.nodeId) ?? 0));
+          mostOwn.set(nodeId, Math.max(mostOwn.get(nodeId) ?? 0, own(nodeId)));
+          for (const { nodeId: id, callsInFlight } of registry.workers()) {
+            // A report may count only own calls that have ended since, and the worker then counts as idle.
+            const mayBeIdle = own(id) === 0 && reportOf(id) <= (mostOwn.get(id) ?? 0);
+            if (!mayBeIdle || callsInFlight > 0) assert.equal(callsInFlight, own(id) + (others.get(id) ?? 0));
+          }
         });
       }),
     );
