@@ -22,6 +22,7 @@ const guide = [
     'docs/threads',
     'docs/interceptors',
     'docs/testing',
+    'docs/development',
     'docs/generator',
     'docs/changing-a-service',
   ]),

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 
 const ROOT = join(import.meta.dirname, '../..');
-const PREVIOUS_RELEASE = 'a2ae7bf0';
+const PREVIOUS_RELEASE = '42d6c66c';
 
 const SCENARIOS = {
   service: 'a service and its client work on the nodes of the other copy',
