@@ -112,7 +112,8 @@ function check(connection: CallConnection): void {
   if (connection.receiving.availableBytes > connectionCreditBytes)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit were given back, more than came`);
   const mostPulled = connection.receiving.isExhausted ? 4 * connectionCreditBytes + maxCalls * FULL_FRAME_CHARGE : 0;
-  if (!connection.closed && connection.receiving.availableBytes < -mostPulled)
+  // Streams whose windows have grown can hold one more window of unread bytes together.
+  if (!connection.closed && connection.receiving.availableBytes < -mostPulled - connectionCreditBytes)
     throw new Error(`${connection.receiving.availableBytes} bytes of credit are left, and the connection lives`);
   const most = 4 * connectionCreditBytes + maxCalls * (2 * 16_640 + 1_024 + callCreditBytes);
   if (connection.unfinished.bytes < 0 || connection.unfinished.bytes > most)

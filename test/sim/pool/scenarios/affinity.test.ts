@@ -46,8 +46,9 @@ describe('calls with an affinity', () => {
       await pool.network.run(times(users, talk));
       const fullest = 4 * Math.max(...WORKERS.map((nodeId) => pool.share(nodeId)));
       assert.ok(hits >= 0.8 * users * turns, `${hits} of ${users * turns}`);
-      // A preferred zone takes twice as much as the other.
-      assert.ok(fullest <= (zone ? 1.25 * (4 / 3) : 1.3), `${fullest}`);
+      // Only concurrent calls are balanced, so a worker can keep 9 of 24 users. A preferred zone takes
+      // twice as much as the other.
+      assert.ok(fullest <= (zone ? 1.25 * (4 / 3) : 1.5), `${fullest}`);
     });
 
   it('stay in the preferred zone while it has little to do', async () => {
