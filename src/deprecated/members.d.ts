@@ -219,13 +219,15 @@ declare module '../cluster/pool/routing/node-source.ts' {
   }
 }
 
-declare module '../cluster/pool/routing/strategies.ts' {
+declare module '../cluster/pool/routing/candidate.ts' {
   interface Candidate {
     /** The number of calls in flight. @deprecated Use `callsInFlight`. */
     // biome-ignore lint/suspicious/noExplicitAny: programs must be able to read it as a number, and to write a candidate without it
     readonly activeConnections?: any;
   }
+}
 
+declare module '../cluster/pool/routing/strategies.ts' {
   interface PickContext {
     /** @deprecated Use `affinity`. */
     readonly key?: string;
