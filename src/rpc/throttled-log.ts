@@ -20,7 +20,8 @@ export class ThrottledLog {
    * Logs an event, unless the same event was logged within the last minute. `message` must be a
    * constant text, and events with the same message and `key` count as repetitions. `fields` is
    * called only if a line is written. Set `isInCallContext` if the line is about one call and the
-   * current async context is that call's, so that the application's logger sees this context.
+   * current async context is that call's, so that the application's logger sees this context. Events
+   * with the same `source` get at most {@link MAX_KEYS_PER_SOURCE} lines a minute, whatever their keys.
    */
   note(
     level: 'warn' | 'error',
@@ -29,13 +30,19 @@ export class ThrottledLog {
       key,
       fields,
       isInCallContext,
-    }: { readonly key: string; readonly fields: () => LogFields; readonly isInCallContext?: boolean },
+      source,
+    }: {
+      readonly key: string;
+      readonly fields: () => LogFields;
+      readonly isInCallContext?: boolean;
+      readonly source?: string;
+    },
   ): void {
     const { clock, logger: sharedLogger } = this.#runtime;
     const logger = isInCallContext ? callLoggerOf(sharedLogger) : sharedLogger;
     const throttle = this.#throttlesByMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
     this.#throttlesByMessage.set(message, throttle);
-    const repeatCount = throttle.take(shorten(key));
+    const repeatCount = throttle.take(shorten(key), source && shorten(source));
     if (repeatCount !== undefined)
       logger[level](message, { ...fields(), ...(repeatCount === 0 ? {} : { repeated: repeatCount }) });
   }

@@ -113,6 +113,24 @@ describe('two bugs with the same message', () => {
     });
 });
 
+describe('a flood of one failure', () => {
+  for (const [name, tailOf, lineCount] of [
+    ['text that a library appends to its stack', (id) => `\nSQL: id=${id}`, 1],
+    ['a frame that differs each time', (id) => `\n    at compiled (template-${id}.js:1:1)`, 10],
+  ])
+    it(`takes ${lineCount} of the lines of a minute, and hides no other failure, despite ${name}`, async () => {
+      const { client, lines, failure } = await start(() => ({
+        page(id) {
+          throw Object.assign(new Error('No row'), { stack: `Error: No row\n    at query (db.js:1:1)${tailOf(id)}` });
+        },
+        pages: () => assert.fail('Another bug'),
+      }));
+      for (let id = 0; id < 150; id++) await failure(client.page(`${id}`));
+      await failure(client.pages('').next());
+      assert.deepEqual([lines('No row').length, lines('Another bug').length], [lineCount, 1]);
+    });
+});
+
 describe('a response that is too large', () => {
   const large = 'x'.repeat(5_000_000);
   for (const [method, call] of Object.entries({
