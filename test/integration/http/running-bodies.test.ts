@@ -15,7 +15,7 @@ describe('the bodies of running calls at a gateway', () => {
   const feed = defineService('Feed', { watch: { input, output: stream(z.null()) }, ping: { input } });
 
   for (const way of ['listener', 'fetch']) {
-    it(`make further requests wait until they end (${way})`, async (t) => {
+    it(`make further requests of their route wait until they end, but not those of another route (${way})`, async (t) => {
       const done = new Deferred<void>();
       async function* watch(): AsyncGenerator<null> {
         yield null;
@@ -39,11 +39,12 @@ describe('the bodies of running calls at a gateway', () => {
       };
       const streams: Response[] = [];
       for (let i = 0; i < 9; i++) streams.push(await post('/watch', 4_000_000));
-      const waiting = post('/ping', 4_000_000);
+      const waiting = post('/watch', 4_000_000);
+      assert.equal((await post('/ping', 4_000_000)).status, 204);
       assert.equal(await Promise.race([waiting, setTimeout(300, 'waits')]), 'waits');
       done.resolve();
       for (const response of streams) assert.match(await response.text(), /event: end/);
-      assert.equal((await waiting).status, 204);
+      assert.match(await (await waiting).text(), /event: end/);
       for (let i = 0; i < 9; i++) assert.equal((await post('/ping', 4_000_000)).status, 204);
     });
   }
