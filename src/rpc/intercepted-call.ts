@@ -12,7 +12,8 @@ import type { AnyMethod } from './wire/method.ts';
  * calling `next`, or call `next` several times. The first interceptor of a list is the outermost.
  *
  * @example
- * const authorize: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata, authorization: token } });
+ * const authorize: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata,
+ * authorization: token } });
  */
 export type Interceptor = (next: Next) => Next;
 

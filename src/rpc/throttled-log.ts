@@ -20,8 +20,9 @@ export class ThrottledLog {
    * Logs an event, unless the same event was logged within the last minute. `message` must be a
    * constant text, and events with the same message and `key` count as repetitions. `fields` is
    * called only if a line is written. Set `isInCallContext` if the line is about one call and the
-   * current async context is that call's, so that the application's logger sees this context. Events
-   * with the same `source` get at most {@link MAX_KEYS_PER_SOURCE} lines a minute, whatever their keys.
+   * current async context is that call's, so that the application's logger sees this context.
+   * Events with the same `source` get at most {@link MAX_KEYS_PER_SOURCE} lines a minute, whatever
+   * their keys.
    */
   note(
     level: 'warn' | 'error',

@@ -32,8 +32,8 @@ export interface Transport {
   listen(options: ListenOptions): Promise<Listener>;
   connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection>;
   /**
-   * Calls `onEnd` when the process at `ip:port` seems to have ended, which is only a hint. Returns a
-   * function that stops watching.
+   * Calls `onEnd` when the process at `ip:port` seems to have ended, which is only a hint. Returns
+   * a function that stops watching.
    * @internal
    */
   readonly watchProcess?: ((address: string, options: ConnectOptions, onEnd: () => void) => () => void) | undefined;
@@ -217,8 +217,8 @@ export interface Connection {
    */
   unref?(): void;
   /**
-   * Whether the server's machine accepts or refuses a new connection in time. Its kernel does so even
-   * while the server's process is blocked or frozen. Never rejects.
+   * Whether the server's machine accepts or refuses a new connection in time. Its kernel does so
+   * even while the server's process is blocked or frozen. Never rejects.
    * @internal
    */
   isPeerMachineUp?(timeoutMs: number): Promise<boolean>;
@@ -237,7 +237,9 @@ export interface ConnectionHandler {
    */
   onLane(lane: Lane): void;
   onClose(info: CloseInfo): void;
-  /** Called when the peer's process seems to have ended, while the transport checks that. @internal */
+  /**
+   * Called when the peer's process seems to have ended, while the transport checks that. @internal
+   */
   onPeerInDoubt?(): void;
 }
 

@@ -8,7 +8,10 @@ import type { NodeInfo, Tags } from '../swim/node-info.ts';
 import type { SwimStats } from '../swim/swim.ts';
 import type { DrillOptions } from './drill.ts';
 
-/** The part of `ClusterMembership` that operators can read and change. That class documents the members. */
+/**
+ * The part of `ClusterMembership` that operators can read and change. That class documents the
+ * members.
+ */
 export interface InspectedCluster {
   readonly runtime: Runtime;
   readonly server: HostServer;

@@ -189,8 +189,8 @@ export class StreamFailover {
   }
 
   /**
-   * The move is no crash, because the worker may only be cut off. But a worker that has not come back
-   * when its connection would have timed out has died, and the stream may have caused that.
+   * The move is no crash, because the worker may only be cut off. But a worker that has not come
+   * back when its connection would have timed out has died, and the stream may have caused that.
    */
   #recordMove(policy: RetryPolicy, failed: WorkerProcess, timeoutMs: number): void {
     const countIfDead = (): void => {

@@ -17,7 +17,8 @@ export class LossEstimate {
   }
 
   /**
-   * The factor by which to multiply the retransmissions of an update: 1 without loss, and at most 2.
+   * The factor by which to multiply the retransmissions of an update: 1 without loss, and at most
+   * 2.
    */
   get resendFactor(): number {
     return Math.min(MAX_RESEND_FACTOR, 1 / Math.sqrt(this.#ackRate));

@@ -86,7 +86,9 @@ export function createMember(
   };
 }
 
-/** Records a datagram, a sync or a join reply from a member, which shows that it has the gossip key. */
+/**
+ * Records a datagram, a sync or a join reply from a member, which shows that it has the gossip key.
+ */
 export function recordGossipFrom(member: Member, now: number): void {
   member.lastContactMs = now;
   member.hasGossiped = true;

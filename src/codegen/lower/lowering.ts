@@ -8,13 +8,19 @@ import type { Shapes } from './shapes.ts';
 import type { TypeKeys } from './type-keys.ts';
 import type { TypeAt, TypePlace, TypeReference } from './type-place.ts';
 
-/** What the code for one kind of syntax needs to lower the types inside it. `TypeLowering` implements it. */
+/**
+ * What the code for one kind of syntax needs to lower the types inside it. `TypeLowering`
+ * implements it.
+ */
 export interface Lowering {
   readonly files: FileSet;
   readonly diagnostics: Diagnostics;
   readonly keys: TypeKeys;
   readonly shapes: Shapes;
-  /** Records that the codec must be emitted without static types. See `TypeLowering.needsUntypedCodec`. */
+  /**
+   * Records that the codec must be emitted without static types. See
+   * `TypeLowering.needsUntypedCodec`.
+   */
   requireUntypedCodec(): void;
   /** Returns the model of a type, or `undefined` after reporting why it is not supported. */
   lower(node: TSType, place: TypePlace): TypeModel | undefined;

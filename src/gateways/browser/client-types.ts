@@ -58,7 +58,9 @@ export type AsJson<T, TSource extends 'generated' | 'defineService' = 'generated
 
 type Source = 'generated' | 'defineService';
 
-/** A plain list is written as an array type, which lets TypeScript follow recursive types lazily. */
+/**
+ * A plain list is written as an array type, which lets TypeScript follow recursive types lazily.
+ */
 type ListAsJson<T extends readonly unknown[], TSource extends Source> = T[number][] extends T
   ? AsJson<T[number], TSource>[]
   : { [Index in keyof T]: AsJson<T[Index], TSource> };
@@ -143,7 +145,9 @@ type ParametersOf<TMethod, TRequest = MessageOf<TMethod, 'request'>> =
       : undefined
     : TRequest;
 
-/** Code that was generated before 0.7.0 names no kinds, so its uploads are known by their requests. */
+/**
+ * Code that was generated before 0.7.0 names no kinds, so its uploads are known by their requests.
+ */
 type IsUpload<TMethod, TRequest = MessageOf<TMethod, 'request'>> = '~kind' extends keyof TMethod
   ? KindOf<TMethod> extends 'clientStreaming' | 'bidirectional'
     ? true

@@ -1,5 +1,5 @@
 // The client for web pages. The files of this folder use only web standards, and import no code
-// that needs Node.js. They are part of every page that uses them, so they stay below 4 kB gzipped.
+// that needs Node.js. Every page downloads this code, so keep it below 4 kB gzipped.
 import { HttpClientError } from './client-error.ts';
 import type { HttpClient } from './client-types.ts';
 import { parseBytes } from './json-values.ts';
@@ -8,7 +8,7 @@ import { BYTES_RESULT_TYPE, DOWNLOAD_TYPE } from './protocol.ts';
 import { readDownload } from './read-body.ts';
 import { readStream } from './read-stream.ts';
 
-/** The options of {@link httpClient}. They apply to all calls. */
+/** The options of {@link httpClient}, which apply to all calls of the client. */
 export interface HttpClientOptions<TMethods = Record<string, unknown>> extends HttpRequestOptions {
   /** The paths that differ from the names of their methods, relative to the client's URL. */
   readonly paths?: { readonly [Name in keyof TMethods]?: string } | undefined;

@@ -1,11 +1,12 @@
 /**
- * Memory that requests may borrow while a gateway's memory for requests is full, so that the backlog
- * of one owner does not stop the others. An owner is a route or an API key.
+ * Memory that requests may borrow while a gateway's memory for requests is full, so that the
+ * backlog of one owner does not stop the others. An owner is a route or an API key.
  *
  * The reserve is shared by dynamic thresholds (Choudhury and Hahne): an owner may borrow while its
- * other requests hold less memory than the reserve has free. So the owner that has filled the memory
- * borrows nothing, and further owners with backlogs leave a part free for a newcomer. An owner reads
- * one body at a time into the reserve, because many partial bodies could use up its share.
+ * other requests hold less memory than the reserve has free. So the owner that has filled the
+ * memory borrows nothing, and further owners with backlogs leave a part free for a newcomer. An
+ * owner reads one body at a time into the reserve, because many partial bodies could use up its
+ * share.
  */
 export class MemoryReserve {
   #freeBytes: number;
@@ -43,7 +44,9 @@ export class MemoryReserve {
     if (charge.use === 'reading') charge.owner.reader = undefined;
   }
 
-  /** Records that a request waits for memory. Returns a function to call when the wait has ended. */
+  /**
+   * Records that a request waits for memory. Returns a function to call when the wait has ended.
+   */
   addWaiter(request: AbortSignal, ownerName: string): () => void {
     const owner = this.#owner(ownerName);
     owner.waiters.add(request);
@@ -65,7 +68,9 @@ export class MemoryReserve {
     return undefined;
   }
 
-  /** A request's own bytes do not count against it, so that a body larger than the reserve can pass. */
+  /**
+   * A request's own bytes do not count against it, so that a body larger than the reserve can pass.
+   */
   #admits(request: AbortSignal, { reader = request, heldBytes }: Owner): boolean {
     const ownBytes = this.#charges.get(request)?.bytes ?? 0;
     return reader === request && heldBytes - ownBytes < this.#freeBytes + ownBytes;

@@ -71,8 +71,8 @@ export class RequestMemory {
   /**
    * Waits for free memory, then calls `decode` and counts the request as active until
    * {@link release}. Decoding and counting happen in one synchronous step, because a small body can
-   * take megabytes once it is decoded. `bodyBytes` defaults to the bytes that {@link addPending} has
-   * counted.
+   * take megabytes once it is decoded. `bodyBytes` defaults to the bytes that {@link addPending}
+   * has counted.
    * @throws RpcError if the wait times out or the client disconnects, or whatever `decode` throws
    */
   async activate<T extends { readonly memoryBytes: number }>(

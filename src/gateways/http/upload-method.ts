@@ -59,8 +59,8 @@ export class UploadMethod<TRequest, TResponse> {
   }
 
   /**
-   * A form may hold all parameters as JSON in a single field, because separate fields cannot express
-   * every value. For example, they do not distinguish `null` from the string `null`.
+   * A form may hold all parameters as JSON in a single field, because separate fields cannot
+   * express every value. For example, they do not distinguish `null` from the string `null`.
    */
   #readJson(query: Iterable<Field>, form: readonly Field[] | undefined): ParsedJson {
     const [name, text = ''] = form?.length === 1 && [...query].length === 0 ? (form[0] as Field) : [];

@@ -34,7 +34,10 @@ export class Admission extends CallLimit {
   abandoned = 0;
   /** How many `abandoned` handlers still hold a slot, and so count in `inFlight`. */
   slotsOfAbandoned = 0;
-  /** How many `abandoned` handlers have been running for so long that they count as stuck, by method name. */
+  /**
+   * How many `abandoned` handlers have been running for so long that they count as stuck, by method
+   * name.
+   */
   readonly stuckByMethod: Map<string, number> = new Map();
   /** How many of the `inFlight` calls belong to each method, by method name. */
   readonly byMethod: Map<string, { inFlight: number }> = new Map();

@@ -176,9 +176,9 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Pings the peer. Resolves with true at its response, and with false if the connection ends first.
-   * Other input does not count, because the peer may have sent it before it died. Concurrent calls
-   * share one PING.
+   * Pings the peer. Resolves with true at its response, and with false if the connection ends
+   * first. Other input does not count, because the peer may have sent it before it died. Concurrent
+   * calls share one PING.
    */
   confirm(): Promise<boolean> {
     if (this.#state !== 'open') return Promise.resolve(this.#state === 'opening');

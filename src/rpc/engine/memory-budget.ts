@@ -44,7 +44,9 @@ export class MemoryBudget {
   #waitingAccounts = new Set<MemoryAccount>();
   #isWakeDue = false;
 
-  /** `clock` is needed only if there is a limit. `onGrowth` gets the total whenever it has grown. */
+  /**
+   * `clock` is needed only if there is a limit. `onGrowth` gets the total whenever it has grown.
+   */
   constructor(
     limitBytes: number = Number.POSITIVE_INFINITY,
     clock?: Pick<Clock, 'afterInput'>,

@@ -32,7 +32,7 @@ const STUCK_MESSAGE =
   'a handler still holds its slot long after its call has ended: make it end when context.signal aborts';
 
 /**
- * If an interceptor has responded in a handler's place, the handler's signal aborts only after 60 s.
- * This time is longer, so that every handler has had time to react to its signal.
+ * If an interceptor has responded in a handler's place, the handler's signal aborts only after 60
+ * s. This time is longer, so that every handler has had time to react to its signal.
  */
 const STUCK_AFTER_MS = 70_000;

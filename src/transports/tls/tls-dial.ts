@@ -175,7 +175,9 @@ class TlsAttempt {
   }
 }
 
-/** Opens a TLS socket whose handshake fails unless the server has a certificate for `serverName`. */
+/**
+ * Opens a TLS socket whose handshake fails unless the server has a certificate for `serverName`.
+ */
 export function connectVerified(
   serverName: string,
   settings: ConnectionOptions & { readonly onread?: OnReadOpts },

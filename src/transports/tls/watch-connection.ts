@@ -6,8 +6,8 @@
  *
  * The FIN is a hint and never proof, because a proxy also sends one when it closes an idle
  * connection. A blocked worker could not refute that hint. So the server greets the client with the
- * addresses that it sees, and the client drops the connection if it sees other addresses. A reset is
- * no hint, because firewalls send resets.
+ * addresses that it sees, and the client drops the connection if it sees other addresses. A reset
+ * is no hint, because firewalls send resets.
  */
 import { clearTimeout, setTimeout } from 'node:timers';
 import type { TLSSocket } from 'node:tls';
@@ -15,7 +15,9 @@ import { formatPeerAddress } from '../checked-options.ts';
 
 /** Servers up to version 0.6.0 refuse this protocol during the handshake, and log nothing. */
 export const WATCH_ALPN = 'rpcnet-watch/1';
-/** The most watch connections that a node opens, and that it accepts. Each takes a file descriptor. */
+/**
+ * The most watch connections that a node opens, and that it accepts. Each takes a file descriptor.
+ */
 export const MAX_WATCH_CONNECTIONS = 200;
 
 /** Serves a watch connection. The client must send nothing. */
@@ -30,7 +32,9 @@ export class WatchConnections {
   readonly #timers = new Set<NodeJS.Timeout>();
   readonly #sockets = new Set<TLSSocket>();
 
-  /** Calls `connect` soon, and `onEnd` at the server's FIN. Returns a function that stops watching. */
+  /**
+   * Calls `connect` soon, and `onEnd` at the server's FIN. Returns a function that stops watching.
+   */
   open(connect: () => TLSSocket, onEnd: () => void): () => void {
     let socket: TLSSocket | undefined;
     const timer = setTimeout(

@@ -4,18 +4,20 @@ import type { Clock } from '../../../base/interfaces/environment.ts';
 import { waitFor } from '../../../base/util/wait.ts';
 
 /**
- * Looks up a model server's host name for each connection, and uses the previous addresses while DNS
- * is slow or fails ("serve stale", RFC 8767). While DNS answers in time, a server that has moved is
- * followed at once.
+ * Looks up a model server's host name for each connection, and uses the previous addresses while
+ * DNS is slow or fails ("serve stale", RFC 8767). While DNS answers in time, a server that has
+ * moved is followed at once.
  *
- * Node.js runs only two lookups at a time, so the lookups of a name that gets no answer could hold up
- * all other names. Therefore a server has at most one lookup running.
+ * Node.js runs only two lookups at a time, so the lookups of a name that gets no answer could hold
+ * up all other names. Therefore a server has at most one lookup running.
  */
 export class HostAddresses {
   /** How often an overdue answer has shown that the addresses in use were outdated. */
   lateMoveCount = 0;
   readonly #clock: Clock;
-  /** The latest answer. An error replaces addresses only if it says that the name does not exist. */
+  /**
+   * The latest answer. An error replaces addresses only if it says that the name does not exist.
+   */
   #answer: LookupAddress[] | Error | undefined;
   /** Resolves when the running and the queued lookups have ended. */
   #queue: Promise<unknown> = Promise.resolve();
@@ -68,11 +70,16 @@ export class HostAddresses {
   }
 }
 
-/** Spreads connections as round-robin DNS would, among the addresses of the preferred IP version. */
+/**
+ * Spreads connections as round-robin DNS would, among the addresses of the preferred IP version.
+ */
 function rotate(addresses: LookupAddress[], count: number): LookupAddress[] {
   const preferred = addresses.filter(({ family }) => family === addresses[0]?.family);
   return [...new Set([...preferred.slice(count % preferred.length), ...addresses])];
 }
 
-/** The longest that a connection waits for DNS if addresses are known. A cached answer is far quicker. */
+/**
+ * The longest that a connection waits for DNS if addresses are known. A cached answer is far
+ * quicker.
+ */
 const OVERDUE_MS = 100;

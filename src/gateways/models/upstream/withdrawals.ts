@@ -70,8 +70,8 @@ export class Withdrawals {
     const { isSilent, acceptsConnections, lateMoveCount } = this.#readSigns();
     // The request may be connecting to an outdated address. Its next attempt gets the new one.
     if (delivery === 'unsent' && lateMoveCount !== atStart.lateMoveCount) return true;
-    // A gateway chooses a silent server only if it has no other. So a sidecar refuses a request when
-    // its server falls silent, and keeps the request if the gateway sends it again.
+    // A gateway chooses a silent server only if it has no other. So a sidecar refuses a request
+    // when its server falls silent, and keeps the request if the gateway sends it again.
     if (alternatives === undefined) return delivery === 'unsent' && isSilent && !atStart.isSilent;
     const mayRunElsewhere = delivery === 'unsent' || (alternatives.isIdempotent && isSilent && !acceptsConnections);
     return mayRunElsewhere && alternatives.hasOtherServer();
@@ -79,5 +79,8 @@ export class Withdrawals {
 }
 
 const CHECK_INTERVAL_MS = 250;
-/** About 1.5 s, which lets TCP repeat a lost SYN once, after its initial timeout of 1 s (RFC 6298, 2.1). */
+/**
+ * About 1.5 s, which lets TCP repeat a lost SYN once, after its initial timeout of 1 s (RFC 6298,
+ * 2.1).
+ */
 const PATIENT_CHECKS = 7;
