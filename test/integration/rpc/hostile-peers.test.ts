@@ -18,7 +18,8 @@ const MANY_LANES = 'opens lanes without end';
 
 /** What a client without manners does, and how it is cut off. */
 const CASES: readonly (readonly [what: string, act: (peer: RawPeer) => void, reason: RegExp])[] = [
-  ['sends nonsense', ({ lane }) => lane.write(new Dice(1).bytes(5_000)), /protocol error|payload/],
+  // Random bytes can start with a valid header, so they are longer than the largest frame.
+  ['sends nonsense', ({ lane }) => lane.write(new Dice(1).bytes(20_000)), /protocol error|payload/],
   [
     'says another protocol',
     ({ lane }) => lane.write(Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')),

@@ -165,7 +165,9 @@ describe('a node that the other side is too busy for', () => {
       },
     });
     await network.node('b', { seeds: ['a:1000'], tuning: { syncIntervalMs: 20_000 } });
-    await network.advance(19_990);
+    // The first sync starts at a random time within the interval.
+    for (let waitedMs = 0; asked.length === 0 && waitedMs <= 20_000; waitedMs += 100) await network.advance(100);
+    await network.advance(5_000);
     const [first = 0, second = 0, third = 0] = asked;
     assert.equal(asked.length, 3);
     for (const pauseMs of [second - first, third - second])

@@ -34,8 +34,10 @@ describe('a simulated pool', () => {
   });
 
   it('shrinks a plan to what makes it fail', async () => {
-    const plan = await shrink(randomPlan(1), async ({ calls }) =>
-      calls.some(({ id, workMs }) => id === 3 && workMs !== undefined),
+    const original = randomPlan(1);
+    const culprit = { id: -1, kind: 'unary', by: 'c0', at: 0, items: 1, workMs: 10, idempotent: true } as const;
+    const plan = await shrink({ ...original, calls: original.calls.toSpliced(3, 0, culprit) }, async ({ calls }) =>
+      calls.some(({ id, workMs }) => id === culprit.id && workMs !== undefined),
     );
     assert.deepEqual([...plan.nodes, ...plan.faults], []);
     assert.deepEqual(plan.calls.flatMap(Object.keys).sort(), ['at', 'by', 'id', 'items', 'kind', 'workMs']);
