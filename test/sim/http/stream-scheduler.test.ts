@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate as microtasksDone } from 'node:timers/promises';
-import { ScheduledEvents, StreamScheduler } from '../../../../src/gateways/http/stream-scheduler.ts';
+import { ScheduledEvents, StreamScheduler } from '../../../src/gateways/http/stream-scheduler.ts';
 
 /** Streams on an event loop whose iterations end only when the test says so. */
 function createLoop() {

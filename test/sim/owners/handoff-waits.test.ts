@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { distinct } from '../../../support/mesh.ts';
-import { Rooms, RoomsCluster } from '../../../support/rooms.ts';
+import { distinct } from '../../support/mesh.ts';
+import { Rooms, RoomsCluster } from '../../support/rooms.ts';
 
 describe('keys are served again within 30 s, with a warning,', () => {
   const troubles = {

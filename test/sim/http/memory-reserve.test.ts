@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { BodyMemory } from '../../../../src/gateways/models/gateway/body-memory.ts';
-import { HttpGateway } from '../../../../src/http.ts';
-import { defineService } from '../../../../src/index.ts';
-import { TestNetwork } from '../../../../src/testing.ts';
+import { BodyMemory } from '../../../src/gateways/models/gateway/body-memory.ts';
+import { HttpGateway } from '../../../src/http.ts';
+import { defineService } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 
 const [KIB, MIB] = [2 ** 10, 2 ** 20];
 const CHUNK = Buffer.alloc(16 * KIB);

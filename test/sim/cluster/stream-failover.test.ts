@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { defineService, stream } from '../../../../src/index.ts';
-import { Mesh } from '../../../support/mesh.ts';
-import { chatEvents, TOKENS } from '../../../support/mock-model-server.ts';
-import { VirtualModels } from '../../../support/virtual-models.ts';
+import { defineService, stream } from '../../../src/index.ts';
+import { Mesh } from '../../support/mesh.ts';
+import { chatEvents, TOKENS } from '../../support/mock-model-server.ts';
+import { VirtualModels } from '../../support/virtual-models.ts';
 
 /** Each stream yields so many items, and then stays open. */
 const Feed = defineService('Feed', {
