@@ -82,18 +82,30 @@ simulate(
   'if only one node hears an owner of large tags before it crashes, the others get them from that node',
   5,
   (seed) => {
-    const simulation = new ClusterSimulation({ seed });
+    // Probes and heartbeats are rare here, because a node that hears a suspicion before the announcement keeps the suspect's former tags.
+    const simulation = new ClusterSimulation({
+      seed,
+      settings: { probeIntervalMs: 600_000, heartbeatIntervalMs: 600_000 },
+    });
     simulation.addNodes(12, { tags: { role: 'worker' } });
     simulation.run(10_000);
     const others = simulation
       .running()
       .flatMap(({ nodeId }) => (nodeId === 'node-5' || nodeId === 'node-6' ? [] : [nodeId]));
     simulation.network.addRule({ from: ['node-5'], to: others, loss: 1 });
-    simulation.node('node-5').setTags(large('kept'));
-    const has = (nodeId: string): boolean => tagsAt(simulation.node(nodeId), 'node-5')?.version === 'kept';
-    simulation.runUntil(() => has('node-6'), { withinMs: 10_000, what: 'another node that has them' });
+    let version = 'none';
+    const has = (nodeId: string): boolean => tagsAt(simulation.node(nodeId), 'node-5')?.version === version;
+    // The owner gossips to random nodes, so it may take several announcements until one reaches node-6.
+    for (let waitedMs = 0; waitedMs < 60_000 && !has('node-6'); waitedMs += 10) {
+      if (waitedMs % 2_000 === 0) {
+        version = `kept-${waitedMs}`;
+        simulation.node('node-5').setTags(large(version));
+      }
+      simulation.run(10);
+    }
+    assert.ok(!others.every(has), 'all nodes had the tags before the crash');
     simulation.crash('node-5');
-    simulation.runUntil(() => others.every(has), { withinMs: 5000, what: 'the tags, through that one' });
+    simulation.runUntil(() => others.every(has), { withinMs: 90_000, what: 'the tags, through that one' });
   },
 );
 

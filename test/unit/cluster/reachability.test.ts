@@ -76,7 +76,8 @@ describe('a node that others can reach', () => {
 
   it('asks a node that does not have the method only once', async () => {
     const network = new TestCluster();
-    const seed = await network.node('seed');
+    // A periodic sync from the seed would prove that `a` can be reached, and spare the question.
+    const seed = await network.node('seed', { tuning: { syncIntervalMs: 0 } });
     let asked = 0;
     const handle = (): never => {
       asked++;

@@ -23,7 +23,7 @@ describe('the option prefer', () => {
         distinct(await mesh.all(40, (index) => client.run(50, index % 2 ? { affinity: `key-${index}` } : {}))),
         'a,b',
       );
-    assert.equal(distinct(Array.from({ length: 10 }, () => workers.registry.selectWorker().nodeId)), 'a,b');
+    assert.equal(distinct(Array.from({ length: 40 }, () => workers.registry.selectWorker().nodeId)), 'a,b');
   });
 
   it('sends the others only what exceeds the slots of the preferred workers', async () => {

@@ -69,10 +69,12 @@ describe('calls that wait for their keys', () => {
 describe('a planned move of keys', () => {
   it('shows no failure in metrics, reports and spans while subscribers follow their keys', async () => {
     const rooms = await started(500);
+    rooms.network.setConditions({ latencyMs: 20 });
     for (const key of rooms.keys) void rooms.subscribe(key);
     const change = async () => {
       await rooms.sleep(500);
-      await rooms.worker('b', COUNTED);
+      // The former owner learns of `b` before the caller does, so some calls reach the wrong worker.
+      await rooms.worker('b', { ...COUNTED, seeds: ['a:1'] });
       await rooms.sleep(3_000);
       await rooms.nodes.get('a').close();
       await rooms.sleep(1_000);
