@@ -46,14 +46,20 @@ describe('AdaptiveLimit', () => {
 
   it('follows a service that becomes slower or faster', () => {
     const service = new Service(40, 1);
+    // The limit keeps oscillating, so its value at a single moment says little.
+    const averageLimit = () => {
+      const { limits } = service.run(10_000);
+      return limits.reduce((sum, limit) => sum + limit, 0) / limits.length;
+    };
     service.run(30_000);
     service.places = 10;
-    service.run(20_000);
-    const low = service.limit.max;
+    service.run(10_000);
+    const low = averageLimit();
     assert.ok(low < 30, `${low}`);
     service.places = 40;
-    service.run(50_000);
-    assert.ok(service.limit.max > 30, `${service.limit.max}`);
+    service.run(40_000);
+    const high = averageLimit();
+    assert.ok(high > 30, `${high}`);
   });
 
   it('does not collapse when calls become longer without waiting for each other', () => {
