@@ -3,8 +3,8 @@
 import { isMainThread } from 'node:worker_threads';
 
 const GRACE_MS = Number(process.env.RPCNET_TEST_EXIT_MS ?? 30_000);
-/** Also the file through which the integration tests of a folder run. */
-const TEST_FILE = /\.test\.ts$|\bintegration\+[\w-]+\.mjs$/u;
+/** Also the file through which a folder's tests with real sockets run. */
+const TEST_FILE = /\.test\.ts$|\b(?:integration|slow)\+[\w-]+\.mjs$/u;
 
 // The processes and threads that a test starts inherit the preload.
 if (

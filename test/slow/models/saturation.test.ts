@@ -7,8 +7,8 @@ import { setImmediate as nextIteration } from 'node:timers/promises';
 import { Connections } from '../../../src/gateways/models/upstream/connections.ts';
 import { UpstreamCall } from '../../../src/gateways/models/upstream/upstream-call.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
+import { ModelPool, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 import { readEvents } from '../../support/mock-model-server.ts';
-import { ModelPool, SERVER_KINDS, until } from './pool.ts';
 
 const [STREAMS, TOKEN_COUNT] = [160, 150];
 const word = (index) => ` w${index}`;

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
+import { errorOf, ModelPool, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 
 for (const kind of SERVER_KINDS)
   describe(`a gateway with unusual ${kind} servers and clients`, { concurrency: 4 }, () => {

@@ -4,8 +4,8 @@ import type { ServerResponse } from 'node:http';
 import { describe, it, type TestContext } from 'node:test';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { type GatewayOptions, serveModel } from '../../../src/models.ts';
+import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const refuse = (status: number) => (response: ServerResponse) =>
   response
