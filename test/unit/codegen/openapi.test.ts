@@ -254,7 +254,7 @@ const types: readonly TypeModel[] = [...SCALARS.map(scalarModel), ...fc.sample(a
 const methods = await methodsOf(types);
 
 describe('the JSON schema of a type', () => {
-  const { paths, components } = JSON.parse(emitOpenapi([serviceAnswering(types)])) as Document;
+  const { paths, components } = JSON.parse(emitOpenapi([serviceAnswering(withOwnPositions(types))])) as Document;
   types.forEach((type, index) => {
     const method = methods[index] as (typeof methods)[number];
     const { schema } = paths[`/model/m${index}`]?.post.responses[200]?.content['application/json'] ?? assert.fail();
@@ -284,6 +284,21 @@ describe('the JSON schema of a type', () => {
     assert.equal(misfitOf({}, schema, {}), 'required ["a"]: {}');
   });
 });
+
+/** Gives each generated type its own position, as in a real file. The document tells types of the same name apart by their positions. */
+function withOwnPositions(types: readonly TypeModel[]): TypeModel[] {
+  let start = 0;
+  const copy = (value) => {
+    if (Array.isArray(value)) return value.map(copy);
+    if (typeof value !== 'object' || value === null) return value;
+    const entries = Object.entries(value).map(([key, part]) => [
+      key,
+      key === 'at' ? { ...part, start: start++ } : copy(part),
+    ]);
+    return Object.fromEntries(entries);
+  };
+  return copy(types);
+}
 
 function documentOf(definition: string): Document {
   const { files, diagnostics } = generateFromText({ 'a.rpc.ts': definition }, { openapi: '/openapi.json' });
