@@ -12,7 +12,15 @@ const unary = rawMethod('Jobs.run', 'unary');
 const stream = rawMethod('Jobs.watch', 'serverStreaming');
 
 /** The worker `good` fails a call with the request `flaky` once. What the worker `bad` does is up to the test. */
-async function twoWorkers({ capacity, workers = {} }: { capacity?: number; workers?: WorkersOptions } = {}) {
+async function twoWorkers({
+  capacity,
+  workers = {},
+  server = {},
+}: {
+  capacity?: number;
+  workers?: WorkersOptions;
+  server?: object;
+} = {}) {
   const pool = new Pool();
   const state = { fault: undefined as (() => Promise<unknown>) | undefined, hasFailed: false };
   async function work(nodeId: string, request: Uint8Array) {
@@ -48,7 +56,7 @@ async function twoWorkers({ capacity, workers = {} }: { capacity?: number; worke
   };
   const transport = { name: runtime.transport.name, listen: runtime.transport.listen.bind(runtime.transport), connect };
   const caller = await pool.node('g0', { workers, runtime: { ...runtime, transport } });
-  const good = await pool.worker('good', { services: [service('good')] });
+  const good = await pool.worker('good', { services: [service('good')], server });
   const bad = await pool.worker('bad', { services: [service('bad')] });
   await pool.network.advance(1_000);
   const channel = caller.workers.channel();
@@ -108,7 +116,9 @@ describe('a retry', () => {
 
   for (const isKnown of [false, true])
     it(`waits for a briefly read-only worker beside a sick one, if the caller ${isKnown ? 'knows' : 'has yet to learn'} of the pause`, async () => {
-      const { pool, state, caller, good } = await twoWorkers({ workers: FIRST });
+      // The pause lasts 375 to 1,125 ms. After a backoff, the longest default pause would end too late to be waited for.
+      const server = { tuning: { overloadRetryAfterMs: 150 } };
+      const { pool, state, caller, good } = await twoWorkers({ workers: FIRST, server });
       const call = (options = {}) =>
         caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true, ...options });
       state.fault = FAULTS.throws;
