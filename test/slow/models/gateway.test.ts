@@ -3,8 +3,8 @@ import { EventEmitter, once } from 'node:events';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
+import { errorOf, ModelPool, NO_WAIT, until } from '../../integration/models/pool.ts';
 import { type AnyJson, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, NO_WAIT, until } from './pool.ts';
 
 const ANSWER = TOKENS.join('');
 const STREAM = { stream: true, stream_options: { include_usage: true } };

@@ -6,8 +6,8 @@ import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { startGateway } from '../../../src/models.ts';
 import { withDirectServers } from '../../../src/observability/monitoring/direct-servers.ts';
+import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from '../../integration/models/pool.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const json = async (response: Promise<Response>) => (await (await response).json()) as AnyJson;
 const times = <T>(count: number, make: (index: number) => Promise<T>) =>
