@@ -23,6 +23,54 @@ const FILES = {
   'echo.js': `import { rawMethod } from 'rpcnet';
 await new Promise((resolve) => setTimeout(resolve, 10));
 export default (${RAW_SERVICE})((bytes) => bytes);`,
+  // Imitates a busy machine, which can suspend a thread between any two readings of a clock.
+  'pause-threads.cjs': `if (!require('node:worker_threads').isMainThread) {
+  const now = performance.now.bind(performance);
+  performance.now = () => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    return now();
+  };
+}`,
+  // Jest does this when its configuration enables fake timers for all tests.
+  'fake-hrtime.cjs': `if (require('node:worker_threads').isMainThread) process.hrtime.bigint = () => 0n;`,
+  // Imitates Bun, where the clock of a thread counts from the start of that thread. The process is an hour old.
+  'separate-clocks.cjs': `const { isMainThread } = require('node:worker_threads');
+const now = performance.now.bind(performance);
+const startedAt = isMainThread ? -3_600_000 : now();
+Object.getPrototypeOf(performance).now = () => now() - startedAt;
+Object.defineProperty(performance, 'timeOrigin', { value: performance.timeOrigin + startedAt });`,
+  'deadline.js': `import { isMainThread } from 'node:worker_threads';
+import { Client, createDevelopmentCertificates, defineService, Server, threaded } from 'rpcnet';
+const Deadline = defineService('Deadline', { read: {} });
+// Returns the range of the process's uptime that contains the deadline.
+function deadlineRange(context) {
+  const before = process.uptime() * 1000;
+  const remainingMs = context.remainingMs();
+  return { earliest: before + remainingMs, latest: process.uptime() * 1000 + remainingMs };
+}
+export default Deadline.implement({
+  read(context) {
+    // Ends the pauses, which would widen the range.
+    delete performance.now;
+    context.setResponseMetadata({ range: JSON.stringify(deadlineRange(context)) });
+  },
+});
+if (isMainThread) {
+  const ranges = {};
+  const record = (next) => (call) => {
+    ranges.server = deadlineRange(call.context);
+    return next(call);
+  };
+  const { ca, node } = await createDevelopmentCertificates();
+  const server = new Server({ cert: node.cert, key: node.key, interceptors: [record] });
+  server.register(threaded(Deadline, new URL(import.meta.url)));
+  const client = await Client.connect(await server.listen('127.0.0.1:0'), { ca: ca.cert });
+  const onResponseMetadata = ({ range }) => (ranges.thread = JSON.parse(range));
+  await Deadline.client(client).read({ timeoutMs: 30_000, onResponseMetadata });
+  console.log(JSON.stringify(ranges));
+  await client.close();
+  await server.close();
+}`,
   'commonjs/package.json': '{}',
   'commonjs/echo.ts': `import { rawMethod } from 'rpcnet';
 export default (${RAW_SERVICE})((bytes: Uint8Array) => bytes);`,
@@ -84,6 +132,25 @@ describe('a program with a threaded service runs and ends', () => {
 
   it('as CommonJS through the command tsx', async () => {
     assert.equal(await run('node_modules/tsx/dist/cli.mjs', 'commonjs/main.ts'), 'hello\n');
+  });
+
+  for (const [condition, preload] of [
+    ['the thread is often suspended', './pause-threads.cjs'],
+    ['fake timers have replaced process.hrtime', './fake-hrtime.cjs'],
+  ]) {
+    it(`with the server's deadline in its handler, although ${condition}`, async () => {
+      const output = await run('--require', preload, 'deadline.js');
+      const { server, thread } = JSON.parse(output);
+      assert.ok(thread.earliest <= server.latest, `The thread's deadline is too late: ${output}`);
+      assert.ok(thread.latest > server.earliest - 1_000, `The thread's deadline is too early: ${output}`);
+    });
+  }
+
+  it("with the server's deadline in its handler, although each thread has its own clock", async () => {
+    const output = await run('--require', './separate-clocks.cjs', 'deadline.js');
+    const { server, thread } = JSON.parse(output);
+    // The deadline is late by the time that the thread took to start.
+    assert.ok(Math.abs(thread.latest - server.latest) < 20_000, output);
   });
 
   it('with type stripping', {
