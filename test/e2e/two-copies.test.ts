@@ -2,10 +2,11 @@
 // then call internal members of each other's objects, so renaming such a member breaks programs.
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
-import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
+import { buildSync } from 'esbuild';
 
 const ROOT = join(import.meta.dirname, '../..');
 const PREVIOUS_RELEASE = '42d6c66c';
@@ -40,6 +41,11 @@ describe('this version and the previous release in one process', { skip }, () =>
     it(`${title}, which is older`, () => checkScenario(previous, ROOT, scenario));
     it(`${title}, which is newer`, () => checkScenario(ROOT, previous, scenario));
   }
+
+  it('a bundle passes its deadline to a thread of the installed copy, which is older', (t) =>
+    checkBundle(t, ROOT, previous));
+  it('a bundle passes its deadline to a thread of the installed copy, which is newer', (t) =>
+    checkBundle(t, previous, ROOT));
 });
 
 function checkScenario(applicationCopy, dependencyCopy, scenario) {
@@ -48,4 +54,19 @@ function checkScenario(applicationCopy, dependencyCopy, scenario) {
   assert.deepEqual({ status, stdout }, { status: 0, stdout: 'done\n' }, stderr);
   // The library logs some internal errors and carries on, so a missing member may show only here.
   assert.doesNotMatch(stderr, /TypeError|is not a function/);
+}
+
+function checkBundle(t, bundledCopy, installedCopy) {
+  const folder = mkdtempSync(join(tmpdir(), 'rpcnet-bundle-'));
+  t.after(() => rmSync(folder, { recursive: true }));
+  const source = join(folder, 'thread-deadline.mjs');
+  const outfile = join(folder, 'bundle.mjs');
+  copyFileSync(join(ROOT, 'test/support/threaded/thread-deadline.mjs'), source);
+  mkdirSync(join(folder, 'node_modules'));
+  symlinkSync(installedCopy, join(folder, 'node_modules/rpcnet'), 'junction');
+  const alias = { rpcnet: join(bundledCopy, 'dist/index.js') };
+  buildSync({ entryPoints: [source], outfile, alias, bundle: true, platform: 'node', format: 'esm' });
+  const remainingMs = Number(execFileSync(process.execPath, [outfile], { encoding: 'utf8', timeout: 60_000 }));
+  // With version 0.6.0 on either side, a pause of a thread can extend the deadline.
+  assert.ok(remainingMs > 0 && remainingMs < 35_000, `${remainingMs}`);
 }
