@@ -159,6 +159,18 @@ describe('a stream whose machine vanishes', () => {
     assert.deepEqual([runs.length, errors], [3, []]);
   });
 
+  for (const gapMs of [8_000, 10_000, 16_000])
+    it(`survives if its next machine vanishes too, ${gapMs} ms after the first`, async () => {
+      const { network, runs, client, errors, read } = await start('abcde');
+      await read(client.watch(1, RESUME));
+      network.crash(runs[0]);
+      await network.advance(gapMs);
+      while (runs.length < 2) await network.advance(100);
+      network.crash(runs[1]);
+      await network.advance(60_000);
+      assert.deepEqual([new Set(runs).size, errors], [3, []]);
+    });
+
   it('stays if it has already met a crash', async () => {
     const { network, runs, client, errors, read, isolate } = await start('abcd');
     await read(client.watch(1, RESUME));
@@ -181,13 +193,17 @@ describe('a stream whose machine vanishes', () => {
     assert.deepEqual([runs.length, errors], [2, []]);
   });
 
-  for (const items of [0, 1])
-    it(`ends after two machines if it takes down each that runs it, after ${items} items`, async () => {
+  // Before its first item, a stream does not leave its worker, so both deaths count as crashes.
+  for (const [items, machines] of [
+    [0, 2],
+    [1, 3],
+  ])
+    it(`ends after ${machines} machines if it takes down each that runs it, after ${items} items`, async () => {
       const onRun = (nodeId, network) => network.clock.schedule(100, () => network.crash(nodeId));
       const { network, runs, client, errors, read } = await start('abcdefgh', { onRun });
       await read(client.watch(items, RESUME));
       await network.advance(90_000);
-      assert.equal(runs.length, 2);
+      assert.equal(runs.length, machines);
       assert.match(errors.join(), /2 workers broke down/);
     });
 });
