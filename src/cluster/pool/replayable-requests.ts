@@ -1,6 +1,8 @@
 import { AsyncResource } from 'node:async_hooks';
+import { spendRequests } from '../../rpc/streams/held-requests.ts';
 import { DONE, settleQuietly } from '../../rpc/streams/iteration.ts';
 import { openRequests } from '../../rpc/streams/request-source.ts';
+import { isSpent } from '../../rpc/streams/spent-streams.ts';
 
 /**
  * Wraps a stream of requests that can be read only once, and keeps its first item so that the call
@@ -28,7 +30,10 @@ export class ReplayableRequests {
    */
   forAttempt(): AsyncIterable<unknown> {
     const reader = this.#currentReader;
-    return { [Symbol.asyncIterator]: () => this.#openIterator(reader) };
+    const requests: AsyncIterable<unknown> = {
+      [Symbol.asyncIterator]: () => this.#openIterator(reader, isSpent(requests)),
+    };
+    return requests;
   }
 
   /**
@@ -59,12 +64,18 @@ export class ReplayableRequests {
     this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
   }
 
-  #openIterator(reader: Reader): AsyncIterator<unknown> {
+  /** `isRetry` says that an interceptor of the connection sends the requests again after a failure. */
+  #openIterator(reader: Reader, isRetry: boolean): AsyncIterator<unknown> {
     if (reader !== this.#currentReader) return { next: () => this.#readNextRequest(reader) };
     if (reader.state !== 'new') {
       // The same attempt iterates over the requests a second time. Only the source knows whether
       // that restarts or continues the stream, so open the source again and allow no more retries.
       this.commit();
+      if (isRetry) {
+        // Left open, the source would go on after the items that the failed call has taken.
+        this.close();
+        spendRequests(this.#requestSource);
+      }
       return openRequests(this.#requestSource) as AsyncIterator<unknown>;
     }
     this.#iterator ??= openRequests(this.#requestSource);

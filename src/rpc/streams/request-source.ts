@@ -5,6 +5,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
+import { guardFirstRead, isSingleUse, recordClosedUnread } from './spent-streams.ts';
 
 /**
  * The source of the items that a client streams to a server. An array, a `Blob` (for bytes) or a
@@ -83,14 +84,15 @@ export function compareUploads(a: unknown, b: unknown): 'same' | 'different' | '
     : 'unknown';
 }
 
-function sourceOf(requests: unknown): unknown {
+/** Returns the value that the caller passed, if the library has wrapped that value. */
+export function sourceOf(requests: unknown): unknown {
   return requests instanceof SourcedRequests ? sourceOf(requests.source) : requests;
 }
 
 /**
- * Returns an iterator over the requests.
- * @throws RpcError `INVALID_ARGUMENT` if the value is not iterable, or if an earlier call has
- * closed it without reading it
+ * Returns an iterator over the requests. See {@link guardFirstRead} for a stream that an earlier
+ * call has used.
+ * @throws RpcError `INVALID_ARGUMENT` if the value is not iterable
  */
 export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator<T> {
   if (!isIterable(requests))
@@ -99,17 +101,11 @@ export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator
       'an iterable, a Blob, or a function that returns an iterable',
       requests,
     );
-  if (STREAMS_CLOSED_UNREAD.has(requests)) {
-    const advice = 'pass a new stream, or a function that opens one';
-    throw new RpcError(
-      'INVALID_ARGUMENT',
-      `The stream of requests was closed when an earlier call with it ended: ${advice}`,
-    );
-  }
   OPENED_STREAMS.add(requests);
   // A web stream gets a custom iterator, because the built-in one cancels the stream only after a
   // pending read has settled.
-  return requests instanceof ReadableStream ? responsesOf<T>(requests) : iteratorOf(requests);
+  const iterator = requests instanceof ReadableStream ? responsesOf<T>(requests) : iteratorOf(requests);
+  return isReplayable(requests) || requests instanceof SourcedRequests ? iterator : guardFirstRead(requests, iterator);
 }
 
 /** Closes a stream of requests, even if it was never read. Idempotent, and never throws. */
@@ -122,17 +118,13 @@ export function releaseRequests(requests: unknown): void {
     const isWebStream = requests instanceof ReadableStream;
     // An iterator that was opened is closed by its reader.
     if (OPENED_STREAMS.has(requests) || (isWebStream && requests.locked)) return undefined;
-    // A closed web stream or generator looks like an empty stream. It is remembered, so that a
-    // later call with it fails instead of sending nothing.
-    if (isWebStream || /Generator\]$/u.test(Object.prototype.toString.call(requests)))
-      STREAMS_CLOSED_UNREAD.add(requests);
+    recordClosedUnread(requests);
     return isWebStream ? requests.cancel() : (requests as Partial<AsyncIterator<unknown>>).return?.();
   });
 }
 
 const USED_SOURCES = new WeakSet<object>();
 const OPENED_STREAMS = new WeakSet<object>();
-const STREAMS_CLOSED_UNREAD = new WeakSet<object>();
 
 /**
  * Returns whether a stream is a socket or an HTTP request. Such a stream must not be destroyed,
@@ -229,8 +221,7 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
    */
   #expectNewStream(items: Items<T>): Items<T> {
     if (!isIterable(items) || isReplayable(items)) return items;
-    if (isNodeStream(items) || items instanceof ReadableStream || items instanceof SourcedRequests || 'next' in items)
-      return useOnce(items);
+    if (isSingleUse(items) || items instanceof SourcedRequests) return useOnce(items);
     // Any other iterable may be able to start again, so it is refused only if it returns the same
     // iterator twice.
     return { [Symbol.asyncIterator]: () => useOnce(iteratorOf(items)) as AsyncIterator<T> };

@@ -1,0 +1,98 @@
+// A stream of requests that was closed or read to its end looks like an empty stream. A caller that
+// tries again with such a stream would upload nothing, and the call would succeed. This file
+// remembers which streams are spent, so that the later call fails instead.
+//
+// Two kinds of program use a stream again on purpose. Calls can take turns on one stream until a
+// call finds the stream empty, so reading a stream spends it only if the call fails. And an iterator
+// whose `return()` does nothing can go on in a later call, so a spent stream is refused only if it
+// has no item left.
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { DONE, isNodeStream } from './iteration.ts';
+
+/**
+ * - `used`: a call has opened or closed the stream. The stream is spent if that call fails.
+ * - `empty`: the stream ended at the call's first read, so no item can have been lost.
+ * - `spent`: items may have been lost. The stream is `used` again once a call gets an item from it.
+ */
+type StreamState = 'used' | 'empty' | 'spent';
+
+/**
+ * Records that a call reads `stream` through `iterator`, and returns the iterator that the call must
+ * use. Its first read rejects with `INVALID_ARGUMENT` if the stream is spent and has no item left.
+ */
+export function guardFirstRead<T>(stream: object, iterator: AsyncIterator<T> | Iterator<T>): AsyncIterator<T> {
+  const layers = layersOf(stream);
+  // An iterable that returns a new iterator starts again, and may rightly be empty.
+  const continuesEarlierRead = (layer: object): boolean => isSingleUse(layer) || LAST_ITERATORS.get(layer) === iterator;
+  const mustHaveItem = layers.some((layer) => isSpent(layer) && continuesEarlierRead(layer));
+  LAST_ITERATORS.set(stream, iterator);
+  for (const layer of layers) if (!isSpent(layer)) STATES.set(layer, 'used');
+  let isFirstRead = true;
+  let isClosed = false;
+  const onFirstResult = (result: IteratorResult<T>): IteratorResult<T> => {
+    // Closing a stream can end its pending read, which says nothing about the stream's items.
+    if (isClosed) return result;
+    if (result.done && mustHaveItem) throw new RpcError('INVALID_ARGUMENT', SPENT_STREAM_MESSAGE);
+    for (const layer of layers) STATES.set(layer, result.done ? 'empty' : 'used');
+    return result;
+  };
+  return {
+    next() {
+      const result = iterator.next() as Promise<IteratorResult<T>>;
+      if (!isFirstRead) return result;
+      isFirstRead = false;
+      return Promise.resolve(result).then(onFirstResult);
+    },
+    async return() {
+      isClosed = true;
+      return iterator.return?.() ?? DONE;
+    },
+  };
+}
+
+/** Records that a call closes a stream which it has not opened. */
+export function recordClosedUnread(stream: object): void {
+  if (STATES.has(stream)) return;
+  // Closing these streams is certain to discard their items, however the call has ended.
+  if (stream instanceof ReadableStream || /Generator\]$/u.test(Object.prototype.toString.call(stream)))
+    STATES.set(stream, 'spent');
+  else if ('return' in stream) STATES.set(stream, 'used');
+}
+
+/** Records that an interceptor sends `wrapper` in place of `stream`, and probably reads `stream`. */
+export function recordWrapper(wrapper: object, stream: object): void {
+  if (!layersOf(stream).includes(wrapper)) WRAPPED_STREAMS.set(wrapper, stream);
+}
+
+/** Returns the stream, followed by the streams that it wraps. */
+export function layersOf(stream: object): readonly object[] {
+  const wrapped = WRAPPED_STREAMS.get(stream);
+  return wrapped === undefined ? [stream] : [stream, ...layersOf(wrapped)];
+}
+
+/** Records that a call with this stream has failed. */
+export function spend(stream: object): void {
+  if (STATES.get(stream) === 'used') STATES.set(stream, 'spent');
+}
+
+/** Undoes {@link spend}. */
+export function unspend(stream: object): void {
+  if (isSpent(stream)) STATES.set(stream, 'used');
+}
+
+/** Returns whether an earlier call may have lost items of the stream. */
+export function isSpent(stream: object): boolean {
+  return STATES.get(stream) === 'spent';
+}
+
+/** Returns whether a value is an iterator or a stream, which cannot start again. */
+export function isSingleUse(stream: object): boolean {
+  return isNodeStream(stream) || stream instanceof ReadableStream || 'next' in stream;
+}
+
+const SPENT_STREAM_MESSAGE =
+  'The stream of requests was closed when an earlier call with it ended: pass a new stream, or a function that opens one';
+
+const STATES = new WeakMap<object, StreamState>();
+const LAST_ITERATORS = new WeakMap<object, object>();
+const WRAPPED_STREAMS = new WeakMap<object, object>();

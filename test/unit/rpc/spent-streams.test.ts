@@ -1,0 +1,192 @@
+import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
+import { describe, it } from 'node:test';
+import { z } from 'zod';
+import { createPool, joinCluster } from '../../../src/cluster.ts';
+import { Client, defineService, intercept, RpcError, stream } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+
+const rows = stream(z.string());
+const Store = defineService('Store', {
+  put: { input: rows, output: z.int() },
+  putAs: { input: [z.string(), rows], output: z.int() },
+  sum: { input: rows, output: stream(z.int()) },
+});
+const REFUSED = 'refused';
+
+async function* generate(count) {
+  for (let row = 0; row < count; row++) yield 'row';
+}
+
+/** An iterator whose `return()` does nothing, and which has items again when `left` is raised. */
+function feedOf(left) {
+  const feed = {
+    left,
+    next: () => (feed.left > 0 ? { value: `${feed.left--}`, done: false } : { done: true }),
+    return: () => ({ done: true }),
+    [Symbol.iterator]: () => feed,
+  };
+  return feed;
+}
+
+const SOURCES = {
+  'a generator': () => generate(5),
+  'a web stream': () => ReadableStream.from(generate(5)),
+  'a Node.js stream': () => Readable.from(generate(5)),
+  "an array's iterator": () => Array(5).fill('row').values(),
+  'an iterable that keeps its iterator': () => {
+    const iterator = generate(5);
+    return { [Symbol.asyncIterator]: () => iterator };
+  },
+};
+
+const CALLS = {
+  put: (client, source, options) => client.put(source, options),
+  putAs: (client, source, options) => client.putAs('name', source, options),
+  async sum(client, source, options) {
+    for await (const count of client.sum(source, options)) return count;
+  },
+};
+
+const retrying = (next) => (call) => next(call).catch(() => next(call));
+/** Reads the requests through a stream of its own, as tracing and progress bars do. */
+const wrapping = (next) => (call) => {
+  async function* wrap() {
+    yield* call.request;
+  }
+  return next({ ...call, request: wrap() });
+};
+
+/** A handler reads all rows, and then fails while `worker.failures` is above 0. */
+async function start(via, { outer = [], inner = [] } = {}) {
+  const network = new TestNetwork();
+  const worker = { failures: 0, readsRows: Number.POSITIVE_INFINITY };
+  async function put(items) {
+    let count = 0;
+    for await (const _ of items) if (++count >= worker.readsRows && worker.failures > 0) break;
+    if (worker.failures-- > 0) throw new RpcError('FAILED_PRECONDITION', 'The disk is full');
+    return count;
+  }
+  async function* sum(items) {
+    yield await put(items);
+    await new Promise(() => {});
+  }
+  const services = [Store.implement({ put, putAs: (_, items) => put(items), sum })];
+  await network.run(
+    joinCluster({ runtime: network.host('worker'), listen: 'worker:4001', tags: { role: 'worker' }, services }),
+  );
+  const runtime = network.host('caller');
+  const channel =
+    via === 'a client'
+      ? new Client('worker:4001', { runtime, interceptors: inner })
+      : createPool({ seeds: ['worker:4001'], runtime, connection: { interceptors: inner } }).workers.channel();
+  const client = Store.client(outer.length > 0 ? intercept(channel, outer) : channel);
+  const codeOf = (error) =>
+    /closed when an earlier call.*pass a new stream/u.test(error.message) ? REFUSED : error.code;
+  const send = (method, source, options) => network.run(CALLS[method](client, source, options).catch(codeOf));
+  return { network, worker, client, send };
+}
+
+for (const via of ['a client', 'a pool'])
+  describe(`a stream of requests that is sent again through ${via}`, () => {
+    for (const [kind, open] of Object.entries(SOURCES))
+      it(`is refused each time after a failed call: ${kind}`, async () => {
+        const { worker, send } = await start(via);
+        for (const method of Object.keys(CALLS)) {
+          const source = open();
+          worker.failures = 1;
+          const outcomes = [await send(method, source), await send(method, source), await send(method, source)];
+          assert.deepEqual(outcomes, ['FAILED_PRECONDITION', REFUSED, REFUSED], method);
+        }
+      });
+
+    it('is refused after a call that was never sent, whatever kind of iterator that call has closed', async () => {
+      const { send } = await start(via);
+      for (const method of Object.keys(CALLS)) {
+        const cursor = feedOf(5);
+        cursor.return = () => Object.assign(cursor, { left: 0 }).next();
+        assert.equal(await send(method, cursor, { timeoutMs: -1 }), 'INVALID_ARGUMENT');
+        assert.equal(await send(method, cursor), REFUSED, method);
+      }
+    });
+
+    for (const place of ['outer', 'inner']) {
+      it(`is refused after a call that was aborted while it waited for a row: ${place} interceptor`, async () => {
+        const { network, send } = await start(via, { [place]: [(next) => next] });
+        for (const method of Object.keys(CALLS)) {
+          const [source, leave] = [new ReadableStream(), new AbortController()];
+          network.clock.schedule(1_000, () => leave.abort());
+          assert.equal(await send(method, source, { signal: leave.signal }), 'CANCELLED');
+          await network.advance(10);
+          assert.equal(await send(method, source), REFUSED, method);
+        }
+      });
+
+      it(`is refused although an ${place} interceptor wraps it`, async () => {
+        const { worker, send } = await start(via, { [place]: [wrapping] });
+        for (const method of Object.keys(CALLS)) {
+          const source = generate(5);
+          worker.failures = 1;
+          assert.deepEqual([await send(method, source), await send(method, source)], ['FAILED_PRECONDITION', REFUSED]);
+        }
+      });
+
+      for (const [what, interceptors] of [
+        ['retries', [retrying]],
+        ['retries, and the next one wraps it', [retrying, wrapping]],
+      ])
+        it(`is refused when an ${place} interceptor ${what}`, async () => {
+          const { worker, send } = await start(via, { [place]: interceptors });
+          for (const method of ['put', 'putAs'])
+            for (const count of [5, 100_000]) {
+              Object.assign(worker, { failures: 1, readsRows: 10 });
+              assert.equal(await send(method, generate(count)), REFUSED, `${method}, ${count} rows`);
+            }
+        });
+
+      it(`is sent again by an ${place} interceptor if it is really empty`, async () => {
+        const { worker, send } = await start(via, { [place]: [retrying] });
+        worker.failures = 1;
+        assert.equal(await send('put', generate(0)), 0);
+      });
+
+      for (const interceptors of [[], [wrapping]])
+        it(`is empty after a successful call, with ${interceptors.length} ${place} interceptors`, async () => {
+          const { send } = await start(via, { [place]: interceptors });
+          for (const method of Object.keys(CALLS)) {
+            const source = generate(5);
+            const counts = [await send(method, source), await send(method, source), await send(method, source)];
+            assert.deepEqual(counts, [5, 0, 0], method);
+          }
+        });
+    }
+
+    it('is empty after a call that an interceptor has completed from its own copy', async () => {
+      const fromCopy = (next) => (call) => next(call).catch(() => next({ ...call, request: ['row'] }));
+      const { worker, send } = await start(via, { outer: [fromCopy] });
+      const source = generate(1);
+      worker.failures = 1;
+      assert.deepEqual([await send('put', source), await send('put', source)], [1, 0]);
+    });
+
+    it('goes on after a failed call if it has items left, and may then be empty', async () => {
+      const { worker, send } = await start(via);
+      for (const method of Object.keys(CALLS)) {
+        const feed = feedOf(5);
+        worker.failures = 1;
+        assert.equal(await send(method, feed), 'FAILED_PRECONDITION');
+        feed.left = 3;
+        assert.deepEqual([await send(method, feed), await send(method, feed)], [3, 0], method);
+      }
+    });
+
+    it('may be empty after a failed call if it is a collection, which starts again', async () => {
+      const { worker, send } = await start(via);
+      const pending = ['row'];
+      const collection = { [Symbol.iterator]: () => pending.values() };
+      worker.failures = 1;
+      assert.equal(await send('put', collection), 'FAILED_PRECONDITION');
+      pending.length = 0;
+      assert.equal(await send('put', collection), 0);
+    });
+  });
