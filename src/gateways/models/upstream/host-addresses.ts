@@ -1,28 +1,34 @@
 import dns, { type LookupAddress, type LookupOptions } from 'node:dns';
-import type { LookupFunction } from 'node:net';
+import type { LookupFunction, Socket } from 'node:net';
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { waitFor } from '../../../base/util/wait.ts';
 
 /**
  * Looks up a model server's host name for each connection, and uses the previous addresses while
  * DNS is slow or fails ("serve stale", RFC 8767). While DNS answers in time, a server that has
- * moved is followed at once.
+ * moved is followed at once. A previous address is used only while health checks can connect to it,
+ * because another program may get the address of a server that has stopped.
  *
  * Node.js runs only two lookups at a time, so the lookups of a name that gets no answer could hold
  * up all other names. Therefore a server has at most one lookup running.
  */
 export class HostAddresses {
-  /** How often an overdue answer has shown that the addresses in use were outdated. */
+  /** How often an answer after slow or failing DNS has shown that the server has moved. */
   lateMoveCount = 0;
   readonly #clock: Clock;
   /**
-   * The latest answer. An error replaces addresses only if it says that the name does not exist.
+   * The latest answer, without the addresses that were forgotten since. An error replaces addresses
+   * only if it says that the name does not exist.
    */
   #answer: LookupAddress[] | Error | undefined;
+  /** The result of the latest successful lookup. Requests may still be connecting to any of these. */
+  #lastAddresses: readonly LookupAddress[] = [];
   /** Resolves when the running and the queued lookups have ended. */
   #queue: Promise<unknown> = Promise.resolve();
   #isOverdue = false;
-  #staleUseCount = 0;
+  #hasLookupFailed = false;
+  /** Health checks have a rotation of their own, so that they try every address in turn. */
+  readonly #staleUseCounts = { request: 0, check: 0 };
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -30,18 +36,41 @@ export class HostAddresses {
 
   /** The option `lookup` of a socket. */
   readonly lookup: LookupFunction = (host, options, done) => {
-    void this.#find(host, options).then((answer) => {
-      if (!Array.isArray(answer)) done(answer, '');
-      else if (options.all) done(null, answer);
-      else done(null, answer[0]?.address ?? '', answer[0]?.family);
-    });
+    void this.#find(host, options, 'request').then((answer) => respond(answer, options, done));
   };
 
-  async #find(host: string, options: LookupOptions): Promise<LookupAddress[] | Error> {
+  /** Returns the lookup for the connection of one health check. */
+  startCheck(): AddressCheck {
+    let offered: readonly LookupAddress[] = [];
+    return {
+      lookup: (host, options, done) => {
+        void this.#find(host, options, 'check').then((answer) => {
+          if (Array.isArray(answer)) offered = options.all ? answer : answer.slice(0, 1);
+          respond(answer, options, done);
+        });
+      },
+      connected: ({ remoteAddress, remotePort, autoSelectFamilyAttemptedAddresses: attempts = [] }) =>
+        this.#forget(
+          offered.filter(({ address }) => address !== remoteAddress && attempts.includes(`${address}:${remotePort}`)),
+        ),
+      // A lack of file descriptors says nothing about the server.
+      failed: ({ code }) => this.#forget(code === 'EMFILE' || code === 'ENFILE' ? [] : offered),
+    };
+  }
+
+  #forget(dead: readonly LookupAddress[]): void {
+    if (dead.length === 0 || !Array.isArray(this.#answer)) return;
+    const remaining = this.#answer.filter((known) => !hasAddress(dead, known));
+    this.#answer = remaining.length > 0 ? remaining : NO_ADDRESS_ERROR;
+  }
+
+  async #find(host: string, options: LookupOptions, purpose: 'request' | 'check'): Promise<LookupAddress[] | Error> {
     const addresses = this.#isOverdue ? undefined : await this.#askInTime(host, options);
     if (addresses !== undefined) return addresses;
     if (!Array.isArray(this.#answer)) await this.#queue;
-    return Array.isArray(this.#answer) ? rotate(this.#answer, this.#staleUseCount++) : (this.#answer as Error);
+    return Array.isArray(this.#answer)
+      ? rotate(this.#answer, this.#staleUseCounts[purpose]++)
+      : (this.#answer as Error);
   }
 
   async #askInTime(host: string, options: LookupOptions): Promise<LookupAddress[] | undefined> {
@@ -53,21 +82,48 @@ export class HostAddresses {
     return undefined;
   }
 
-  #hasMovedTo(addresses: readonly LookupAddress[]): boolean {
-    const current = new Set(addresses.map(({ address }) => address));
-    return Array.isArray(this.#answer) && !this.#answer.some(({ address }) => current.has(address));
+  /**
+   * A move counts only after slow or failing DNS. Otherwise a name whose answer keeps changing would
+   * take the requests from a sole server that is slow to accept.
+   */
+  #recordAddresses(addresses: readonly LookupAddress[]): void {
+    const previous = this.#lastAddresses;
+    const hasMoved = previous.length > 0 && !previous.some((known) => hasAddress(addresses, known));
+    if (hasMoved && (this.#isOverdue || this.#hasLookupFailed)) this.lateMoveCount++;
+    this.#lastAddresses = addresses;
   }
 
   #askSystem(host: string, options: LookupOptions): Promise<LookupAddress[] | undefined> {
     return new Promise((resolve) =>
       dns.lookup(host, { ...options, all: true }, (error, addresses) => {
-        if (!error && this.#isOverdue && this.#hasMovedTo(addresses)) this.lateMoveCount++;
+        if (!error) this.#recordAddresses(addresses);
+        this.#hasLookupFailed = Boolean(error);
         // If the name no longer exists, its former address may belong to another program.
         if (!error || error.code === 'ENOTFOUND' || !Array.isArray(this.#answer)) this.#answer = error ?? addresses;
         resolve(error ? undefined : addresses);
       }),
     );
   }
+}
+
+/** Reports which addresses the connection of a health check could not reach. */
+export interface AddressCheck {
+  /** The option `lookup` of the check's socket. */
+  readonly lookup: LookupFunction;
+  /** Forgets the addresses that the socket has tried in vain before it connected. */
+  connected(socket: Pick<Socket, 'remoteAddress' | 'remotePort' | 'autoSelectFamilyAttemptedAddresses'>): void;
+  /** Forgets all addresses that the socket was given, because it could not connect. */
+  failed(error: NodeJS.ErrnoException): void;
+}
+
+function respond(answer: LookupAddress[] | Error, { all }: LookupOptions, done: Parameters<LookupFunction>[2]): void {
+  if (!Array.isArray(answer)) done(answer, '');
+  else if (all) done(null, answer);
+  else done(null, answer[0]?.address ?? '', answer[0]?.family);
+}
+
+function hasAddress(addresses: readonly LookupAddress[], wanted: LookupAddress): boolean {
+  return addresses.some(({ address }) => address === wanted.address);
 }
 
 /**
@@ -83,3 +139,5 @@ function rotate(addresses: LookupAddress[], count: number): LookupAddress[] {
  * quicker.
  */
 const OVERDUE_MS = 100;
+/** The answer from the moment when all addresses are forgotten until the next lookup ends. */
+const NO_ADDRESS_ERROR = Object.assign(new Error('No address is known'), { code: 'EAI_AGAIN', syscall: 'getaddrinfo' });

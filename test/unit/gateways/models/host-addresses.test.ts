@@ -18,7 +18,13 @@ function start(t, ...answers) {
     new Promise((resolve) => lookup('gpu', {}, (error, address) => resolve(error?.code ?? address)));
   const find = async (count = 1, limitMs = 101) =>
     (await network.run(Promise.all(Array.from({ length: count }, findOne)), limitMs)).join(' ');
-  return { network, find, mock, addresses };
+  /** Starts a health check, and returns it with the addresses that its socket gets. */
+  async function check() {
+    const started = addresses.startCheck();
+    const found = await network.run(new Promise((done) => started.lookup('gpu', { all: true }, (_, all) => done(all))));
+    return { ...started, first: found[0].address };
+  }
+  return { network, find, check, mock, addresses };
 }
 
 describe("the addresses of a model server's name", () => {
@@ -50,6 +56,51 @@ describe("the addresses of a model server's name", () => {
       await find().then(() => network.advance(100));
       assert.equal(addresses.lateMoveCount, expected);
     }
+  });
+
+  it('are forgotten when a health check cannot connect, until DNS answers again', async (t) => {
+    const { find, check } = start(t, ['a b'], ['EAI_AGAIN'], ['EAI_AGAIN'], ['a']);
+    await find();
+    (await check()).failed({ code: 'ECONNREFUSED' });
+    assert.deepEqual([await find(), await find()], ['EAI_AGAIN', 'a']);
+  });
+
+  for (const code of ['EMFILE', 'ENFILE'])
+    it(`are kept when a health check fails with ${code}`, async (t) => {
+      const { find, check } = start(t, ['a'], ['EAI_AGAIN']);
+      (await check()).failed({ code });
+      assert.equal(await find(), 'a');
+    });
+
+  it('are kept when a health check fails at the address that they have replaced', async (t) => {
+    const { find, check } = start(t, ['a'], ['b'], ['EAI_AGAIN']);
+    const outdated = await check();
+    await find();
+    outdated.failed({ code: 'ABORT_ERR' });
+    assert.equal(await find(), 'b');
+  });
+
+  it('lose the one that a health check has tried before it connected to another', async (t) => {
+    const { find, check } = start(t, ['a b c'], ...Array(4).fill(['EAI_AGAIN']));
+    const attempts = ['a:80', 'b:80'];
+    (await check()).connected({ remoteAddress: 'b', remotePort: 80, autoSelectFamilyAttemptedAddresses: attempts });
+    assert.equal(await find(4), 'b c b c');
+  });
+
+  it('are all tried first by some health check, whatever requests come in between', async (t) => {
+    const { find, check } = start(t, ['a b'], ...Array(3).fill(['EAI_AGAIN']));
+    await find();
+    const [one, , other] = [await check(), await find(), await check()];
+    assert.deepEqual([one.first, other.first], ['a', 'b']);
+  });
+
+  it('count as outdated when the answer after a failure has none of them, even if they were forgotten', async (t) => {
+    const { find, check, addresses } = start(t, ['a'], ['EAI_AGAIN'], ['a'], ['EAI_AGAIN'], ['b']);
+    await find(3);
+    assert.equal(addresses.lateMoveCount, 0);
+    (await check()).failed({ code: 'ABORT_ERR' });
+    await find();
+    assert.equal(addresses.lateMoveCount, 1);
   });
 
   it('are awaited if none is known yet', async (t) => {
