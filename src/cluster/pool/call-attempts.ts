@@ -60,6 +60,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly waitForWorkerMs: number;
   readonly race: HedgeRace<T> | undefined;
   attemptCount = 0;
+  triedWorkers: Set<string> | undefined = undefined;
   #request: unknown;
   readonly #onWait: ClusterCall['onWait'];
   readonly #getSecondRequest: ClusterCall['secondRequest'];
@@ -266,6 +267,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     const now = this.#now();
     const attemptSummary = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), attemptSummary];
+    this.triedWorkers ??= new Set();
+    this.triedWorkers.add(worker.nodeId);
     this.#wasAccepted ||= !error.notTaken;
     this.#hasLostWorker = failure.kind === 'lost' || failure.kind === 'shutdown';
     if (!cancelled) this.policy.failed(failure, now);

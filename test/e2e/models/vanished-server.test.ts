@@ -71,6 +71,18 @@ describe('a model server that accepts no connections', {
     assert.equal((await Promise.all([chat(), sleep(10_000).then(recover)]))[0], '200 remote');
   });
 
+  for (const status of [429, 500, 503])
+    it(`loses a chat to the server that has responded to it with ${status} before`, async (t) => {
+      const { pool, vanish, chat } = await start(t, 'direct');
+      const other = await pool.server('other');
+      other.override = (response) => {
+        other.override = undefined;
+        response.writeHead(status).end('{}');
+      };
+      await vanish();
+      assert.equal(await chat(), '200 other');
+    });
+
   it('loses the chats that were written to its idle connections', async (t) => {
     const { pool, vanish, chat, chats } = await start(t, 'direct');
     for (let round = 0; round < 8; round++) await chat().then(() => sleep(300));

@@ -116,6 +116,11 @@ export class ServerWatch {
     return this.#pendingRefresh;
   }
 
+  /** How long the server has sent nothing, in steps of a second, whether or not it is reachable. */
+  get quietMs(): number {
+    return this.#silentTicks * POLL_INTERVAL_MS;
+  }
+
   /** Marks the server as unreachable, after a request or a health check has failed to reach it. */
   setUnreachable(fault: string): void {
     this.#isUnreachable = true;
@@ -145,7 +150,7 @@ export class ServerWatch {
     const { activityCount } = this.#upstream;
     this.#silentTicks = activityCount === this.#lastActivityCount ? this.#silentTicks + 1 : 0;
     this.#lastActivityCount = activityCount;
-    const isQuiet = this.#silentTicks * POLL_INTERVAL_MS >= SILENT_AFTER_MS;
+    const isQuiet = this.quietMs >= SILENT_AFTER_MS;
     this.#updateState({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
     this.#nextTick = this.#clock.schedule(POLL_INTERVAL_MS, () => this.#tickSilenceTimer(), { unref: true });
   }

@@ -9,6 +9,16 @@ const CASES = {
   'an unsent request stays at the sole server': [{ otherAt: 60_000 }, undefined],
   'an unsent request leaves when another server becomes ready': [{ silentAt: 0, otherAt: 15_000 }, 15_000],
   'an unsent request leaves an address that DNS has since replaced': [{ otherAt: 60_000, movedAt: 150 }, 1_750],
+  'an unsent request leaves for a server that it has tried once its own is silent': [{ other: 'tried' }, 10_000],
+  'an unsent request does not leave a responding server for one that it has tried': [
+    { other: 'tried', silentAt: 60_000 },
+    undefined,
+  ],
+  'an unsent request leaves for a server that has failed it after 15 s of silence': [{ other: 'failed' }, 15_000],
+  'a request on a reused connection also leaves for a server that has failed it': [
+    { delivery: 'unconfirmed', other: 'failed' },
+    15_000,
+  ],
   'a sent request stays': [{ delivery: 'sent' }, undefined],
   'a request on a reused connection leaves once the server is silent': [{ delivery: 'unconfirmed' }, 10_000],
   'a request on a reused connection stays if it is not idempotent': [
@@ -32,6 +42,7 @@ describe('at a model server that accepts no connections', () => {
         acceptsConnections = false,
         silentAt = 10_000,
         otherAt = 0,
+        other = 'untried',
       } = scene;
       const network = new TestNetwork();
       const startedAt = network.clock.now();
@@ -39,12 +50,13 @@ describe('at a model server that accepts no connections', () => {
       const withdrawals = new Withdrawals(network.clock, () => ({
         lateMoveCount: Number(elapsedMs() >= scene.movedAt),
         isSilent: elapsedMs() >= silentAt,
+        quietMs: Math.max(elapsedMs() - silentAt + 10_000, 0),
         acceptsConnections,
       }));
       const call = { delivery, withdraw: () => Object.assign(call, { delivery: 'sent', leftAfterMs: elapsedMs() }) };
       withdrawals.add(
         call,
-        scene.isSidecar ? undefined : { isIdempotent, hasOtherServer: () => elapsedMs() >= otherAt },
+        scene.isSidecar ? undefined : { isIdempotent, best: () => (elapsedMs() >= otherAt ? other : undefined) },
       );
       await network.advance(30_000);
       assert.equal(call.leftAfterMs, expectedMs);
