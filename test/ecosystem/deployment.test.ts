@@ -25,6 +25,19 @@ const project = generatorProject({});
 let secrets: string;
 let pods: Pods;
 
+describe('the probes of a worker in kubernetes.yaml', () => {
+  const [{ readinessProbe, livenessProbe }] = deployments.get('worker').template.spec.containers;
+
+  it('wait equally long for a busy worker, so that no abandoned readiness probe delays the liveness probe', () => {
+    assert.deepEqual([readinessProbe.timeoutSeconds, livenessProbe.timeoutSeconds], [30, 30]);
+  });
+
+  it('restart a worker that is blocked for a minute', () => {
+    const { periodSeconds, timeoutSeconds, failureThreshold } = livenessProbe;
+    assert.equal(Math.max(periodSeconds, timeoutSeconds) * failureThreshold, 60);
+  });
+});
+
 describe('the image of a new project', { skip: process.env.CI === undefined && (whyNoNamespaces() ?? false) }, () => {
   before(() => {
     // The mode that a strict umask gives.
