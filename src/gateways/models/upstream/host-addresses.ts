@@ -13,8 +13,11 @@ import { waitFor } from '../../../base/util/wait.ts';
  * up all other names. Therefore a server has at most one lookup running.
  */
 export class HostAddresses {
-  /** How often an answer after slow or failing DNS has shown that the server has moved. */
-  lateMoveCount = 0;
+  /**
+   * Increases when a request that is still connecting may have an outdated address: the server has
+   * moved during slow or failing DNS, or neither DNS nor a health check confirms the address.
+   */
+  outdatedCount = 0;
   readonly #clock: Clock;
   /**
    * The latest answer, without the addresses that were forgotten since. An error replaces addresses
@@ -25,6 +28,7 @@ export class HostAddresses {
   #lastAddresses: readonly LookupAddress[] = [];
   /** Resolves when the running and the queued lookups have ended. */
   #queue: Promise<unknown> = Promise.resolve();
+  #successfulLookupCount = 0;
   #isOverdue = false;
   #hasLookupFailed = false;
   /** Health checks have a rotation of their own, so that they try every address in turn. */
@@ -41,20 +45,32 @@ export class HostAddresses {
 
   /** Returns the lookup for the connection of one health check. */
   startCheck(): AddressCheck {
-    let offered: readonly LookupAddress[] = [];
+    const lookupCountAtStart = this.#successfulLookupCount;
+    // Stays undefined for a server that is given by its IP address, whose socket needs no lookup.
+    let offered: readonly LookupAddress[] | undefined;
     return {
       lookup: (host, options, done) => {
+        offered = [];
         void this.#find(host, options, 'check').then((answer) => {
           if (Array.isArray(answer)) offered = options.all ? answer : answer.slice(0, 1);
           respond(answer, options, done);
         });
       },
-      connected: ({ remoteAddress, remotePort, autoSelectFamilyAttemptedAddresses: attempts = [] }) =>
+      connected: ({ remoteAddress, remotePort, remoteFamily, autoSelectFamilyAttemptedAddresses: attempts = [] }) =>
         this.#forget(
-          offered.filter(({ address }) => address !== remoteAddress && attempts.includes(`${address}:${remotePort}`)),
+          this.#lastAddresses.filter(
+            ({ address, family }) =>
+              remoteFamily === (family === 4 ? 'IPv6' : 'IPv4') ||
+              (address !== remoteAddress && attempts.includes(`${address}:${remotePort}`)),
+          ),
         ),
-      // A lack of file descriptors says nothing about the server.
-      failed: ({ code }) => this.#forget(code === 'EMFILE' || code === 'ENFILE' ? [] : offered),
+      failed: ({ code }) => {
+        // A lack of file descriptors says nothing about the server.
+        if (offered === undefined || code === 'EMFILE' || code === 'ENFILE') return;
+        this.#forget(offered);
+        // While DNS confirms the address, a sole server that is slow to accept keeps its requests.
+        if (this.#successfulLookupCount === lookupCountAtStart) this.outdatedCount++;
+      },
     };
   }
 
@@ -89,8 +105,9 @@ export class HostAddresses {
   #recordAddresses(addresses: readonly LookupAddress[]): void {
     const previous = this.#lastAddresses;
     const hasMoved = previous.length > 0 && !previous.some((known) => hasAddress(addresses, known));
-    if (hasMoved && (this.#isOverdue || this.#hasLookupFailed)) this.lateMoveCount++;
+    if (hasMoved && (this.#isOverdue || this.#hasLookupFailed)) this.outdatedCount++;
     this.#lastAddresses = addresses;
+    this.#successfulLookupCount++;
   }
 
   #askSystem(host: string, options: LookupOptions): Promise<LookupAddress[] | undefined> {
@@ -110,8 +127,13 @@ export class HostAddresses {
 export interface AddressCheck {
   /** The option `lookup` of the check's socket. */
   readonly lookup: LookupFunction;
-  /** Forgets the addresses that the socket has tried in vain before it connected. */
-  connected(socket: Pick<Socket, 'remoteAddress' | 'remotePort' | 'autoSelectFamilyAttemptedAddresses'>): void;
+  /**
+   * Forgets the addresses that the socket has tried in vain before it connected. Also forgets those
+   * of the other IP version, because no health check would notice when they change hands.
+   */
+  connected(
+    socket: Pick<Socket, 'remoteAddress' | 'remotePort' | 'remoteFamily' | 'autoSelectFamilyAttemptedAddresses'>,
+  ): void;
   /** Forgets all addresses that the socket was given, because it could not connect. */
   failed(error: NodeJS.ErrnoException): void;
 }

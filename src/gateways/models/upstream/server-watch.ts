@@ -76,6 +76,8 @@ export class ServerWatch {
   #nextTick: ScheduledTask | undefined;
   #lastActivityCount = 0;
   #silentTicks = 0;
+  #lastAcceptedCount = 0;
+  #ticksSinceAccept = 0;
   #isUnreachable = false;
   #isClosed = false;
 
@@ -116,9 +118,9 @@ export class ServerWatch {
     return this.#pendingRefresh;
   }
 
-  /** How long the server has sent nothing, in steps of a second, whether or not it is reachable. */
-  get quietMs(): number {
-    return this.#silentTicks * POLL_INTERVAL_MS;
+  /** How long the server has accepted no connection, in steps of a second. */
+  get msSinceAccept(): number {
+    return this.#ticksSinceAccept * POLL_INTERVAL_MS;
   }
 
   /** Marks the server as unreachable, after a request or a health check has failed to reach it. */
@@ -147,10 +149,12 @@ export class ServerWatch {
    * elapsed time, so that a blocked event loop in this process does not count against the server.
    */
   #tickSilenceTimer(): void {
-    const { activityCount } = this.#upstream;
+    const { activityCount, acceptedCount } = this.#upstream;
+    this.#ticksSinceAccept = acceptedCount === this.#lastAcceptedCount ? this.#ticksSinceAccept + 1 : 0;
+    this.#lastAcceptedCount = acceptedCount;
     this.#silentTicks = activityCount === this.#lastActivityCount ? this.#silentTicks + 1 : 0;
     this.#lastActivityCount = activityCount;
-    const isQuiet = this.quietMs >= SILENT_AFTER_MS;
+    const isQuiet = this.#silentTicks * POLL_INTERVAL_MS >= SILENT_AFTER_MS;
     this.#updateState({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
     this.#nextTick = this.#clock.schedule(POLL_INTERVAL_MS, () => this.#tickSilenceTimer(), { unref: true });
   }

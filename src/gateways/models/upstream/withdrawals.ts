@@ -1,6 +1,5 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import type { Alternative } from '../../../rpc/channel.ts';
-import { SILENT_AFTER_MS } from './server-watch.ts';
 import type { UpstreamCall } from './upstream-call.ts';
 
 /** What a gateway knows about a request to one of its own servers. A sidecar knows neither fact. */
@@ -13,11 +12,11 @@ export interface Alternatives {
 interface ServerSigns {
   /** See `ServerState.isSilent`. */
   readonly isSilent: boolean;
-  /** See `ServerWatch.quietMs`. */
-  readonly quietMs: number;
+  /** See `ServerWatch.msSinceAccept`. */
+  readonly msSinceAccept: number;
   readonly acceptsConnections: boolean;
-  /** See `HostAddresses.lateMoveCount`. */
-  readonly lateMoveCount: number;
+  /** See `HostAddresses.outdatedCount`. */
+  readonly outdatedCount: number;
 }
 
 type WatchedCall = Pick<UpstreamCall, 'delivery' | 'withdraw'>;
@@ -71,26 +70,27 @@ export class Withdrawals {
   }
 
   #shouldLeave({ delivery }: WatchedCall, { alternatives, atStart }: Watch): boolean {
-    const { isSilent, quietMs, acceptsConnections, lateMoveCount } = this.#readSigns();
-    // The request may be connecting to an outdated address. Its next attempt gets the new one.
-    if (delivery === 'unsent' && lateMoveCount !== atStart.lateMoveCount) return true;
+    const { isSilent, msSinceAccept, acceptsConnections, outdatedCount } = this.#readSigns();
+    // The request may be connecting to an outdated address. Another program may get that address.
+    if (delivery === 'unsent' && outdatedCount !== atStart.outdatedCount) return true;
     // A gateway chooses a silent server only if it has no other. So a sidecar refuses a request
     // when its server falls silent, and keeps the request if the gateway sends it again.
     if (alternatives === undefined) return delivery === 'unsent' && isSilent && !atStart.isSilent;
     const mayRunElsewhere = delivery === 'unsent' || (alternatives.isIdempotent && isSilent && !acceptsConnections);
     const alternative = mayRunElsewhere ? alternatives.best() : undefined;
-    return alternative !== undefined && quietMs >= QUIET_MS_BEFORE_LEAVING[alternative];
+    return alternative !== undefined && msSinceAccept >= WAIT_BEFORE_LEAVING_MS[alternative];
   }
 }
 
 /**
- * How long a request's server must have sent nothing before the request leaves that server. Leaving
- * discards the progress of the connection, so a worse alternative needs more evidence.
+ * How long a request's server must have accepted no connection before the request leaves that
+ * server. Leaving discards the progress of the connection, so a worse alternative needs more
+ * evidence.
  */
-const QUIET_MS_BEFORE_LEAVING: Readonly<Record<Alternative, number>> = {
+const WAIT_BEFORE_LEAVING_MS: Readonly<Record<Alternative, number>> = {
   untried: 0,
   // If all servers are slow to accept, the request would otherwise circle among them.
-  tried: SILENT_AFTER_MS,
+  tried: 10_000,
   // The request may use up its runs at the other server, so it first outlasts a cut of 10 s and the
   // next health check.
   failed: 15_000,

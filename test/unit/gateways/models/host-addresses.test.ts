@@ -22,7 +22,7 @@ function start(t, ...answers) {
   async function check() {
     const started = addresses.startCheck();
     const found = await network.run(new Promise((done) => started.lookup('gpu', { all: true }, (_, all) => done(all))));
-    return { ...started, first: found[0].address };
+    return { ...started, first: found[0]?.address };
   }
   return { network, find, check, mock, addresses };
 }
@@ -54,7 +54,7 @@ describe("the addresses of a model server's name", () => {
     const { network, find, addresses } = start(t, ['a'], ['b'], ['b c', 150], ['d', 150]);
     for (const expected of [0, 0, 0, 1]) {
       await find().then(() => network.advance(100));
-      assert.equal(addresses.lateMoveCount, expected);
+      assert.equal(addresses.outdatedCount, expected);
     }
   });
 
@@ -97,10 +97,50 @@ describe("the addresses of a model server's name", () => {
   it('count as outdated when the answer after a failure has none of them, even if they were forgotten', async (t) => {
     const { find, check, addresses } = start(t, ['a'], ['EAI_AGAIN'], ['a'], ['EAI_AGAIN'], ['b']);
     await find(3);
-    assert.equal(addresses.lateMoveCount, 0);
+    assert.equal(addresses.outdatedCount, 0);
     (await check()).failed({ code: 'ABORT_ERR' });
+    const countBeforeMove = addresses.outdatedCount;
     await find();
-    assert.equal(addresses.lateMoveCount, 1);
+    assert.equal(addresses.outdatedCount, countBeforeMove + 1);
+  });
+
+  for (const [what, answer, expected] of [
+    ['count as outdated when a health check cannot connect while DNS fails', ['EAI_AGAIN'], 1],
+    ['count as outdated when a health check cannot connect while DNS does not answer', ['a', 20_000], 1],
+    ['do not count as outdated when a health check cannot connect while DNS is only slow', ['a', 300], 0],
+  ])
+    it(what, async (t) => {
+      const { network, find, check, addresses } = start(t, ['a'], answer);
+      await find();
+      const started = await check();
+      await network.advance(5_000);
+      started.failed({ code: 'ABORT_ERR' });
+      assert.equal(addresses.outdatedCount, expected);
+    });
+
+  it('count as outdated when DNS fails only after a health check could not connect', async (t) => {
+    const { check, addresses } = start(t, ['a'], ['EAI_AGAIN']);
+    (await check()).failed({ code: 'ABORT_ERR' });
+    (await check()).failed({ code: 'EAI_AGAIN' });
+    assert.equal(addresses.outdatedCount, 1);
+  });
+
+  it('do not count as outdated if a health check needs no lookup', (t) => {
+    const { addresses } = start(t);
+    addresses.startCheck().failed({ code: 'ABORT_ERR' });
+    assert.equal(addresses.outdatedCount, 0);
+  });
+
+  it('lose those of the IP version that a health check has not connected to', async (t) => {
+    const { network, check, addresses } = start(t, ['::1 a ::2'], ['EAI_AGAIN']);
+    (await check()).connected({ remoteAddress: '::1', remotePort: 80, remoteFamily: 'IPv6' });
+    const known = await network.run(
+      new Promise((done) => addresses.lookup('gpu', { all: true }, (_, all) => done(all))),
+    );
+    assert.deepEqual(
+      known.map(({ address }) => address),
+      ['::1', '::2'],
+    );
   });
 
   it('are awaited if none is known yet', async (t) => {
