@@ -3,7 +3,7 @@ import type { InterceptedCall, Next } from '../../rpc/intercepted-call.ts';
 import { isStream } from '../../rpc/interceptors.ts';
 import { isHeld } from '../../rpc/streams/held-requests.ts';
 import { iteratorOf, keepErrors } from '../../rpc/streams/iteration.ts';
-import { isReplayable, toRequests } from '../../rpc/streams/request-source.ts';
+import { isReplayable, openRequests, toRequests } from '../../rpc/streams/request-source.ts';
 
 /** The number of messages streamed in each direction. A direction without a stream has no count. */
 export interface StreamedMessages {
@@ -42,6 +42,7 @@ export async function followCall(call: InterceptedCall, next: Next, { run, onEnd
     let responseCount = 0;
     streamedMessages.responses = responseCount;
     return watchItems(response, {
+      open: iteratorOf,
       run,
       onItem: () => {
         streamedMessages.responses = ++responseCount;
@@ -66,6 +67,7 @@ function withCountedRequests(call: InterceptedCall, streamed: StreamedMessages):
   streamed.requests = requestCount;
   const countedRequests = (): AsyncIterable<unknown> =>
     watchItems(call.request as AsyncIterable<unknown>, {
+      open: openRequests,
       run: (task) => task(),
       onItem: () => {
         streamed.requests = ++requestCount;
@@ -76,6 +78,7 @@ function withCountedRequests(call: InterceptedCall, streamed: StreamedMessages):
 }
 
 interface ItemWatcher {
+  open(items: AsyncIterable<unknown>): AsyncIterator<unknown> | Iterator<unknown>;
   run<T>(task: () => T): T;
   onItem(): void;
   onEnd(error?: unknown): void;
@@ -88,11 +91,11 @@ interface ItemWatcher {
  */
 function watchItems(
   items: AsyncIterable<unknown>,
-  { run, onItem, onEnd }: ItemWatcher,
+  { open, run, onItem, onEnd }: ItemWatcher,
 ): AsyncIterableIterator<unknown> {
   keepErrors(items);
   let iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
-  const openIterator = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= iteratorOf(items));
+  const openIterator = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= open(items));
   return {
     async next() {
       try {

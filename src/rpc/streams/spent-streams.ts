@@ -13,8 +13,9 @@ import { DONE, isNodeStream } from './iteration.ts';
  * - `used`: a call has opened or closed the stream. The stream is spent if that call fails.
  * - `empty`: the stream ended at the call's first read, so no item can have been lost.
  * - `spent`: items may have been lost. The stream is `used` again once a call gets an item from it.
+ * - `discarded`: like `spent`, whatever the outcome of the call that has closed or wrapped the stream.
  */
-type StreamState = 'used' | 'empty' | 'spent';
+type StreamState = 'used' | 'empty' | 'spent' | 'discarded';
 
 /**
  * Records that a call reads `stream` through `iterator`, and returns the iterator that the call must
@@ -23,17 +24,16 @@ type StreamState = 'used' | 'empty' | 'spent';
 export function guardFirstRead<T>(stream: object, iterator: AsyncIterator<T> | Iterator<T>): AsyncIterator<T> {
   const layers = layersOf(stream);
   // An iterable that returns a new iterator starts again, and may rightly be empty.
-  const continuesEarlierRead = (layer: object): boolean => isSingleUse(layer) || LAST_ITERATORS.get(layer) === iterator;
-  const mustHaveItem = layers.some((layer) => isSpent(layer) && continuesEarlierRead(layer));
+  const mustHaveItem = needsItem(stream) || (isSpent(stream) && LAST_ITERATORS.get(stream) === iterator);
   LAST_ITERATORS.set(stream, iterator);
-  for (const layer of layers) if (!isSpent(layer)) STATES.set(layer, 'used');
+  for (const layer of layers) if (!isSpent(layer)) recordUse(layer);
   let isFirstRead = true;
   let isClosed = false;
   const onFirstResult = (result: IteratorResult<T>): IteratorResult<T> => {
     // Closing a stream can end its pending read, which says nothing about the stream's items.
     if (isClosed) return result;
     if (result.done && mustHaveItem) throw new RpcError('INVALID_ARGUMENT', SPENT_STREAM_MESSAGE);
-    for (const layer of layers) STATES.set(layer, result.done ? 'empty' : 'used');
+    for (const layer of layers) recordUse(layer, result.done ? 'empty' : 'used');
     return result;
   };
   return {
@@ -55,13 +55,24 @@ export function recordClosedUnread(stream: object): void {
   if (STATES.has(stream)) return;
   // Closing these streams is certain to discard their items, however the call has ended.
   if (stream instanceof ReadableStream || /Generator\]$/u.test(Object.prototype.toString.call(stream)))
-    STATES.set(stream, 'spent');
-  else if ('return' in stream) STATES.set(stream, 'used');
+    STATES.set(stream, 'discarded');
+  else if ('return' in stream) recordUse(stream);
 }
 
-/** Records that an interceptor sends `wrapper` in place of `stream`, and probably reads `stream`. */
-export function recordWrapper(wrapper: object, stream: object): void {
-  if (!layersOf(stream).includes(wrapper)) WRAPPED_STREAMS.set(wrapper, stream);
+/**
+ * Records that an interceptor has received `stream`. Returns a function that records each stream
+ * that the interceptor sends in its place, and that probably reads `stream`.
+ *
+ * Such a wrapper must have an item only if `stream` was already spent when the interceptor received
+ * it. An interceptor that itself tries again may rightly have nothing left to send.
+ */
+export function recordIntercepted(stream: object): (wrapper: object) => void {
+  const mustHaveItem = needsItem(stream);
+  return (wrapper) => {
+    if (layersOf(stream).includes(wrapper)) return;
+    WRAPPED_STREAMS.set(wrapper, stream);
+    if (mustHaveItem) STATES.set(wrapper, 'discarded');
+  };
 }
 
 /** Returns the stream, followed by the streams that it wraps. */
@@ -77,12 +88,18 @@ export function spend(stream: object): void {
 
 /** Undoes {@link spend}. */
 export function unspend(stream: object): void {
-  if (isSpent(stream)) STATES.set(stream, 'used');
+  if (STATES.get(stream) === 'spent') STATES.set(stream, 'used');
+}
+
+/** Returns a number that increases whenever a call opens or closes the stream. */
+export function useCountOf(stream: object): number {
+  return USE_COUNTS.get(stream) ?? 0;
 }
 
 /** Returns whether an earlier call may have lost items of the stream. */
 export function isSpent(stream: object): boolean {
-  return STATES.get(stream) === 'spent';
+  const state = STATES.get(stream);
+  return state === 'spent' || state === 'discarded';
 }
 
 /** Returns whether a value is an iterator or a stream, which cannot start again. */
@@ -90,9 +107,19 @@ export function isSingleUse(stream: object): boolean {
   return isNodeStream(stream) || stream instanceof ReadableStream || 'next' in stream;
 }
 
+function needsItem(stream: object): boolean {
+  return STATES.get(stream) === 'discarded' || (isSpent(stream) && isSingleUse(stream));
+}
+
+function recordUse(stream: object, state: 'used' | 'empty' = 'used'): void {
+  STATES.set(stream, state);
+  USE_COUNTS.set(stream, useCountOf(stream) + 1);
+}
+
 const SPENT_STREAM_MESSAGE =
   'The stream of requests was closed when an earlier call with it ended: pass a new stream, or a function that opens one';
 
 const STATES = new WeakMap<object, StreamState>();
+const USE_COUNTS = new WeakMap<object, number>();
 const LAST_ITERATORS = new WeakMap<object, object>();
 const WRAPPED_STREAMS = new WeakMap<object, object>();

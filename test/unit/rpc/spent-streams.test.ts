@@ -4,6 +4,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { createPool, joinCluster } from '../../../src/cluster.ts';
 import { Client, defineService, intercept, RpcError, stream } from '../../../src/index.ts';
+import { followCall } from '../../../src/observability/opentelemetry/follow-call.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const rows = stream(z.string());
@@ -167,6 +168,57 @@ for (const via of ['a client', 'a pool'])
       const source = generate(1);
       worker.failures = 1;
       assert.deepEqual([await send('put', source), await send('put', source)], [1, 0]);
+    });
+
+    it('may be replaced with an empty stream by an interceptor that tries again with the missing rows', async () => {
+      const sendRest = (next) => (call) => next(call).catch(() => next({ ...call, request: generate(0) }));
+      const { worker, send } = await start(via, { outer: [sendRest, wrapping] });
+      worker.failures = 1;
+      assert.equal(await send('put', generate(5)), 0);
+    });
+
+    it('is refused after an intercepted call that was aborted and left before its first response', async () => {
+      const { network, client, send } = await start(via, { outer: [(next) => next] });
+      for (const isConnected of [false, true]) {
+        if (isConnected) await send('put', []);
+        const [source, leave] = [generate(5), new AbortController()];
+        const counts = client.sum(source, { signal: leave.signal });
+        leave.abort();
+        await network.run(counts.return());
+        assert.equal(await send('sum', source), REFUSED);
+      }
+    });
+
+    it('is refused after an intercepted call that has closed it unread, and was left twice', async () => {
+      const { network, client, send } = await start(via, { outer: [(next) => next] });
+      const source = generate(5);
+      const counts = client.sum(source);
+      await network.run(counts.return().then(() => counts.return()));
+      assert.equal(await send('sum', source), REFUSED);
+    });
+
+    it('may be empty after a failed call that has neither read nor closed it', async () => {
+      const { send } = await start(via);
+      for (const method of Object.keys(CALLS)) {
+        const feed = feedOf(1);
+        assert.equal(await send(method, feed), 1);
+        assert.equal(await send(method, feed, { signal: AbortSignal.abort() }), 'CANCELLED');
+        assert.equal(await send(method, feed), 0, method);
+      }
+    });
+
+    it('is refused although tracing counts its rows', async () => {
+      const counting = (next) => (call) => followCall(call, next, { run: (task) => task(), onEnd() {} });
+      const { worker, send } = await start(via, { outer: [counting] });
+      for (const [kind, open] of Object.entries(SOURCES)) {
+        const source = open();
+        worker.failures = 1;
+        assert.deepEqual(
+          [await send('put', source), await send('put', source)],
+          ['FAILED_PRECONDITION', REFUSED],
+          kind,
+        );
+      }
     });
 
     it('goes on after a failed call if it has items left, and may then be empty', async () => {
