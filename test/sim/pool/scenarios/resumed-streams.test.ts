@@ -124,19 +124,24 @@ describe('a stream with `resume`', () => {
       assert.ok(calls <= most, `${calls} calls`);
     });
 
-  it('is given to no third worker when two have crashed with it, whatever it has brought', async () => {
-    const { network, client, workers } = await started(4);
-    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume }));
-    const failed = assert.rejects(reader, { code: 'UNAVAILABLE', message: /2 workers broke down/ });
-    const crashed = new Set<TestNode>();
-    for (let second = 0; second < 60; second++) {
-      await network.advance(1_000);
-      const busy = workers.find((worker) => worker.server.inFlight > 0 && !crashed.has(worker));
-      if (busy && crashed.add(busy)) network.crash(busy.nodeId);
-    }
-    await failed;
-    assert.equal(crashed.size, 2);
-  });
+  // Leaving a vanished machine early is no crash, and a stream may do so once an hour.
+  for (const [fault, expectedWorkers, cause] of [
+    ['kill', 2, 'processes die'],
+    ['crash', 3, 'machines vanish'],
+  ] as const)
+    it(`ends after ${expectedWorkers} workers whose ${cause} with it, whatever it has brought`, async () => {
+      const { network, client, workers } = await started(4);
+      const reader = read(client.channel().stream(count, Buffer.from('0'), { resume }));
+      const failed = assert.rejects(reader, { code: 'UNAVAILABLE', message: /2 workers broke down/ });
+      const crashed = new Set<TestNode>();
+      for (let second = 0; second < 60; second++) {
+        await network.advance(1_000);
+        const busy = workers.find((worker) => worker.server.inFlight > 0 && !crashed.has(worker));
+        if (busy && crashed.add(busy)) network[fault](busy.nodeId);
+      }
+      await failed;
+      assert.equal(crashed.size, expectedWorkers);
+    });
 
   it('waits for a worker only once', async () => {
     const { network, client } = await started(1);
