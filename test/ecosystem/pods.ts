@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { constants, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { RunningProgram } from '../e2e/readme-project.ts';
@@ -125,11 +125,15 @@ export class Pods {
     return new RunningProgram(`exec ${this.#network.commandOn(host).join(' ')} ${command}`, '/');
   }
 
+  /**
+   * Overwrites the hosts file in place, padded to a fixed length. After a truncation, a starting pod
+   * could read an empty file and find no seed, and a renamed file would not reach the bind mounts.
+   */
   #publish(): void {
-    writeFileSync(
-      `${this.#image.root}/hosts`,
-      [...this.#published].map((ip) => `${ip} ${this.#headlessService}\n`).join(''),
-    );
+    const lines = [...this.#published].map((ip) => `${ip} ${this.#headlessService}\n`);
+    writeFileSync(`${this.#image.root}/hosts`, lines.join('').padEnd(2_048, '\n'), {
+      flag: constants.O_WRONLY | constants.O_CREAT,
+    });
   }
 }
 
