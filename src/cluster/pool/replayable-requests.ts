@@ -64,7 +64,7 @@ export class ReplayableRequests {
     this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
   }
 
-  /** `isRetry` says that an interceptor of the connection sends the requests again after a failure. */
+  /** `isRetry` says that an interceptor of the connection resends the requests after a failure. */
   #openIterator(reader: Reader, isRetry: boolean): AsyncIterator<unknown> {
     if (reader !== this.#currentReader) return { next: () => this.#readNextRequest(reader) };
     if (reader.state !== 'new') {

@@ -2,10 +2,10 @@
 // tries again with such a stream would upload nothing, and the call would succeed. This file
 // remembers which streams are spent, so that the later call fails instead.
 //
-// Two kinds of program use a stream again on purpose. Calls can take turns on one stream until a
-// call finds the stream empty, so reading a stream spends it only if the call fails. And an iterator
-// whose `return()` does nothing can go on in a later call, so a spent stream is refused only if it
-// has no item left.
+// Two kinds of program use a stream again on purpose. Successive calls can share one stream until a
+// call finds the stream empty, so reading a stream spends it only if the call fails. And an
+// iterator whose `return()` does nothing can go on in a later call, so a spent stream is refused
+// only if it has no item left.
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE, isNodeStream } from './iteration.ts';
 
@@ -13,13 +13,15 @@ import { DONE, isNodeStream } from './iteration.ts';
  * - `used`: a call has opened or closed the stream. The stream is spent if that call fails.
  * - `empty`: the stream ended at the call's first read, so no item can have been lost.
  * - `spent`: items may have been lost. The stream is `used` again once a call gets an item from it.
- * - `discarded`: like `spent`, whatever the outcome of the call that has closed or wrapped the stream.
+ * - `discarded`: like `spent`, whatever the outcome of the call that has closed or wrapped the
+ *   stream.
  */
 type StreamState = 'used' | 'empty' | 'spent' | 'discarded';
 
 /**
- * Records that a call reads `stream` through `iterator`, and returns the iterator that the call must
- * use. Its first read rejects with `INVALID_ARGUMENT` if the stream is spent and has no item left.
+ * Records that a call reads `stream` through `iterator`, and returns the iterator that the call
+ * must use. The first read of that iterator rejects with `INVALID_ARGUMENT` if the stream is spent
+ * and has no item left.
  */
 export function guardFirstRead<T>(stream: object, iterator: AsyncIterator<T> | Iterator<T>): AsyncIterator<T> {
   const layers = layersOf(stream);

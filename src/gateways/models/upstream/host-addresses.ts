@@ -24,14 +24,14 @@ export class HostAddresses {
    * only if it says that the name does not exist.
    */
   #answer: LookupAddress[] | Error | undefined;
-  /** The result of the latest successful lookup. Requests may still be connecting to any of these. */
+  /** The addresses of the latest successful lookup, to which requests may still be connecting. */
   #lastAddresses: readonly LookupAddress[] = [];
   /** Resolves when the running and the queued lookups have ended. */
   #queue: Promise<unknown> = Promise.resolve();
   #successfulLookupCount = 0;
   #isOverdue = false;
   #hasLookupFailed = false;
-  /** Health checks have a rotation of their own, so that they try every address in turn. */
+  /** Health checks have a rotation of their own, so that the checks reach every address. */
   readonly #staleUseCounts = { request: 0, check: 0 };
 
   constructor(clock: Clock) {
@@ -99,8 +99,8 @@ export class HostAddresses {
   }
 
   /**
-   * A move counts only after slow or failing DNS. Otherwise a name whose answer keeps changing would
-   * take the requests from a sole server that is slow to accept.
+   * A move counts only after slow or failing DNS. Otherwise a name whose answer keeps changing
+   * would take the requests from a sole server that is slow to accept.
    */
   #recordAddresses(addresses: readonly LookupAddress[]): void {
     const previous = this.#lastAddresses;
@@ -128,8 +128,8 @@ export interface AddressCheck {
   /** The option `lookup` of the check's socket. */
   readonly lookup: LookupFunction;
   /**
-   * Forgets the addresses that the socket has tried in vain before it connected. Also forgets those
-   * of the other IP version, because no health check would notice when they change hands.
+   * Forgets the addresses at which the socket failed before it connected. Also forgets those of the
+   * other IP version, because no health check would notice if another program got such an address.
    */
   connected(
     socket: Pick<Socket, 'remoteAddress' | 'remotePort' | 'remoteFamily' | 'autoSelectFamilyAttemptedAddresses'>,
