@@ -16,6 +16,8 @@ export interface Setup {
   readonly capacity: number | undefined;
   /** Whether the last server is RpcNet's fallback. */
   readonly hasFallback?: boolean;
+  /** How many streams will be open at once, if they are thousands. */
+  readonly streams?: number;
   readonly profileFolder: string | undefined;
 }
 
@@ -108,10 +110,10 @@ async function startSglang(site: Site, { part, port, servers }: Setup): Promise<
   site.run('sglang-router', ['launch', ...addresses, ...settings, '--worker-urls', ...servers.map(toOrigin)]);
 }
 
-async function startHaproxy(site: Site, { part, port, servers, capacity }: Setup): Promise<void> {
+async function startHaproxy(site: Site, { part, port, servers, capacity, streams = 0 }: Setup): Promise<void> {
   const file = join(FOLDER, `haproxy-${port}.cfg`);
   const configuration = `global
-  maxconn 4000
+  maxconn ${Math.max(4_000, streams + 100)}
 defaults
   mode http
   option http-no-delay

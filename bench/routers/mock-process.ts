@@ -2,6 +2,8 @@
 // SIGUSR2 hangs the engines, while /health still responds.
 import { createServer, type ServerResponse } from 'node:http';
 import { json } from 'node:stream/consumers';
+import { Acceptors, LISTEN_BACKLOG } from '../../src/gateways/http/acceptors.ts';
+import { resolveRuntime } from '../../src/rpc/runtime.ts';
 import { createEmbeddings } from './large-bodies.ts';
 import { COMPLETION, END_EVENTS, sendJson, sendPage, startStream, toEvent } from './mock-api.ts';
 import { type ChatRequest, MockEngine } from './mock-engine.ts';
@@ -16,7 +18,7 @@ function serve(engine: MockEngine, port: number): void {
   process.on('SIGUSR2', () => {
     engine.isHung = true;
   });
-  createServer({ keepAliveTimeout: 120_000 }, async (request, response) => {
+  const server = createServer({ keepAliveTimeout: 120_000 }, async (request, response) => {
     if (request.method !== 'POST') return sendPage(request, response, engine.stats);
     const body = (await json(request).catch(() => undefined)) as ChatRequest | undefined;
     if (!body) return void response.writeHead(400).end();
@@ -27,7 +29,9 @@ function serve(engine: MockEngine, port: number): void {
     if (request.url !== '/v1/chat/completions') return void response.writeHead(404).end();
     // A request without a stream is answered at once, so that its time is the router's.
     return body.stream ? stream(engine, body, response) : sendJson(response, COMPLETION);
-  }).listen({ port, host: '127.0.0.1', backlog: 2_048 });
+  });
+  // Without further acceptors, a busy mock server would cause most of a new client's wait.
+  server.listen(port, '127.0.0.1', LISTEN_BACKLOG, () => void new Acceptors(resolveRuntime({})).addTo(server));
 }
 
 /** As vLLM does: the headers at once, the role with the first token. */

@@ -14,15 +14,16 @@ export interface Plan {
   readonly seed: number;
   readonly isQuick: boolean;
   readonly serverCount: number;
-  /** Each part has its own default for these three. */
+  /** Each part has its own default for these four. */
   readonly rounds: number | undefined;
   readonly seconds: number | undefined;
   readonly together: number | undefined;
+  readonly streams: number | undefined;
   readonly profileFolder: string | undefined;
 }
 
 export const USAGE = `Usage: npm run bench -- routers [cost] [chat] [faults] [saturation] [--only A,B] [--rounds N] [--seconds N]
-                                [--together N] [--workloads NAME[:two][:restart][:capacity][:fallback],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
+                                [--together N] [--streams N] [--workloads NAME[:two][:restart][:capacity][:fallback],...] [--trace FILE]... [--seed N] [--profile DIR] [--quick]`;
 
 const ALIASES = new Map([
   ['server-no-capacity', 'server'],
@@ -37,6 +38,7 @@ export function parsePlan(args: string[]): Plan {
     rounds: text,
     seconds: text,
     together: text,
+    streams: text,
     profile: text,
     quick: { type: 'boolean' },
   } as const;
@@ -55,6 +57,7 @@ export function parsePlan(args: string[]): Plan {
   if (contenders.length === 0) throw new Error(`None of ${ids.join(', ')} takes part in ${parts.join(' or ')}`);
   if ((values.trace || values.workloads) && !parts.includes('chat'))
     throw new Error('--trace and --workloads need the part chat');
+  if (values.streams && !parts.includes('saturation')) throw new Error('--streams needs the part saturation');
   const defaults = values.quick ? ['short-chat'] : DEFAULT_SCENARIOS;
   return {
     parts,
@@ -65,6 +68,7 @@ export function parsePlan(args: string[]): Plan {
     rounds: parseCount('--rounds', values.rounds),
     seconds: parseCount('--seconds', values.seconds),
     together: parseCount('--together', values.together),
+    streams: parseCount('--streams', values.streams),
     profileFolder: values.profile === undefined ? undefined : resolve(values.profile),
     contenders: contenders.filter(isInstalled),
   };

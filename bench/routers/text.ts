@@ -14,6 +14,17 @@ export function token(index: number): string {
   return ` ${index.toString(36).padStart(3, '0')}`;
 }
 
+/** Returns a token that encodes a time, so that a client can tell how late the token arrives. */
+export function timeToken(nowMs: number): string {
+  return token(Math.floor(nowMs / TIME_UNIT_MS) % VOCABULARY);
+}
+
+/** Returns the age in ms of a token from {@link timeToken}. The times repeat after almost eight minutes. */
+export function ageOfToken(text: string, nowMs: number): number {
+  return ((Math.floor(nowMs / TIME_UNIT_MS) - Number.parseInt(text, 36)) % VOCABULARY) * TIME_UNIT_MS;
+}
+
+const TIME_UNIT_MS = 10;
 const ALL_TOKENS = Array.from({ length: VOCABULARY }, (_, index) => token(index)).join('');
 
 export function isCountingUp(answer: string): boolean {
