@@ -30,9 +30,9 @@ export class Acceptors {
     try {
       // Node.js would look up a worker's file descriptor in the primary process.
       if (await isClusterWorker()) throw new Error('this process is a worker of node:cluster');
+      this.#expectEnoughFiles();
       const { duplicateSocket } = loadEngine(true);
       if (duplicateSocket === undefined) throw new Error('the native module cannot duplicate sockets here');
-      this.#expectEnoughFiles();
       // The descriptor is read after the wait above, because a server that has been closed
       // meanwhile has none, and its number may already belong to another file.
       const fd = descriptorOf(httpServer);
@@ -53,9 +53,10 @@ export class Acceptors {
   }
 
   #expectEnoughFiles(): void {
-    const limit = this.#runtime.readOpenFiles?.()?.limit;
+    const { limit, count = 0 } = this.#runtime.readOpenFiles?.() ?? {};
     if (limit === undefined || limit < MIN_OPEN_FILES)
       throw new Error(`the limit on open files must be at least ${MIN_OPEN_FILES}, but is ${limit ?? 'unknown'}`);
+    if (limit - count < MIN_OPEN_FILES / 2) throw new Error(`${count} of ${limit} open files are in use`);
   }
 
   #listen(fd: number, httpServer: HttpServer): void {

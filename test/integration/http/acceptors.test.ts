@@ -24,15 +24,15 @@ import { HAS_QUIC } from '../../support/transport-by-name.ts';
 const NEEDS_ACCEPTORS = { skip: !(process.platform === 'linux' && HAS_QUIC) && 'needs the native module on Linux' };
 const REQUEST = 'GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n';
 
-function createRuntime(limit = 16_384) {
+function createRuntime(limit = 16_384, count = 0) {
   const log = [];
   const record = (level) => (message, fields) => log.push(`${level}: ${message}: ${fields.reason}`);
   const logger = Object.fromEntries(['debug', 'info', 'warn', 'error'].map((level) => [level, record(level)]));
-  return { log, runtime: { ...resolveRuntime({ logger }), readOpenFiles: () => ({ count: 0, limit }) } };
+  return { log, runtime: { ...resolveRuntime({ logger }), readOpenFiles: () => ({ count, limit }) } };
 }
 
-async function start(t, { limit, listener = (_request, response) => response.end('served') } = {}) {
-  const { log, runtime } = createRuntime(limit);
+async function start(t, { limit, count, listener = (_request, response) => response.end('served') } = {}) {
+  const { log, runtime } = createRuntime(limit, count);
   const drain = new Drain(runtime);
   t.after(() => drain.close(0));
   return { log, drain, address: await drain.listen('127.0.0.1:0', listener) };
@@ -180,6 +180,12 @@ describe("a gateway's HTTP server without acceptors", NEEDS_ACCEPTORS, () => {
     assert.equal(await (await fetch(`http://${address}`)).text(), 'served');
     assert.equal(countDescriptors(address), 1);
     assert.match(String(log), /^debug: .*must be at least 16384, but is 16383$/);
+  });
+
+  it('takes no further descriptor in a process that has few files left', async (t) => {
+    const { address, log } = await start(t, { count: 16_376 });
+    assert.equal(countDescriptors(address), 1);
+    assert.match(String(log), /^debug: .*16376 of 16384 open files are in use$/);
   });
 
   it('serves clients under ulimit -n 1024', () =>
