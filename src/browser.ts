@@ -8,4 +8,5 @@
 export type { HttpClientError } from './gateways/browser/client-error.ts';
 export type { AsJson, HttpClient, HttpRequestOf, HttpResultOf } from './gateways/browser/client-types.ts';
 export { type HttpClientOptions, httpClient } from './gateways/browser/http-client.ts';
-export type { HttpRequestOptions } from './gateways/browser/page-call.ts';
+export type { HttpRequestOptions, HttpStreamOptions } from './gateways/browser/page-call.ts';
+export type { HttpIssue } from './gateways/browser/protocol.ts';

@@ -28,6 +28,8 @@ export interface ShopService extends Service<ShopError> {
   watch(): Stream<Date | undefined>;
   add(at: Date, file: Stream<Uint8Array>): Promise<Date>;
   archive(): Stream<Uint8Array>;
+  feed(after: Date): Stream<{ at: Date }>;
+  count(at: Date, file: Stream<Uint8Array>): Stream<number>;
 }`;
 
 const SCHEMAS = `
@@ -47,6 +49,8 @@ export const shop = defineService('Shop', {
   watch: { output: stream(z.date().optional()) },
   add: { input: [z.object({ at: z.date() }), stream(bytes)], output: z.date() },
   archive: { output: stream(bytes) },
+  feed: { input: z.object({ after: z.date() }), output: stream(z.object({ at: z.date() })) },
+  count: { input: [z.object({ at: z.date() }), stream(bytes)], output: stream(z.number()) },
   tag: { input: z.set(z.string()) },
 }, { error: z.object({ until: z.date() }) });`;
 
@@ -64,7 +68,7 @@ const values = { ...readable, floats: Float32Array.of(1), longs: BigInt64Array.o
   byText: new Map([['a', date]]), byNumber: new Map([[1, 1n]]), byLiteral: new Map([['a', 1]]), empty: new Map(),
   present: date, unset: undefined, nothing: null, holes: [date, undefined], pair: ['a', date], record: { a: 1n },
   tree: { at: date, children: [{ at: date, children: [] }] }, json: { a: [1] }, unknown: [null] };
-const handler = (echo) => ({ echo, find() {}, clear() {}, tag() {}, add: (at) => at.at ?? at, async *watch() { yield date; yield undefined; } , async *archive() {} });
+const handler = (echo) => ({ echo, find() {}, clear() {}, tag() {}, add: (at) => at.at ?? at, async *watch() { yield date; yield undefined; } , async *archive() {}, async *feed() {}, async *count() {} });
 for (const [name, service, methods, request] of [
   ['generated', shopService(handler((received) => (assert.deepEqual({ ...received, bytes: 0 }, { ...values, bytes: 0 }), received))), shopMethods, { values }],
   ['defined', shop.implement(handler((received) => ({ ...values, ...received }))), shop.methods, readable],
@@ -111,6 +115,14 @@ for await (const chunk of generated.stream('archive')) new Blob([chunk]).size + 
 for await (const chunk of defined.stream('archive', undefined, { timeoutMs: 1 })) chunk.byteLength;
 for await (const text of released.stream('watch', null as never)) same<typeof text, string>();
 (await released.call('add', null as never)).length;
+generated.stream('feed', { after: new Date() }, { resume: (request, last, count) => ({ ...request, after: last.at + count }) });
+defined.stream('feed', { after: '' }, {
+  resumeFrom: async (request, items) => ({ after: items.at(-1)?.at ?? request.after }),
+  onResume: ({ code, issues }) => void [code, issues?.[0]?.path[0]],
+  resumeTimeoutMs: 0,
+});
+defined.stream('count', { at: '' }, { file, uploadMethod: 'POST' });
+const resuming = { timeoutMs: 1, resumeTimeoutMs: 0 };
 const error: unknown = null;
 if (generated.isError(error)) same<typeof error.details, { kind: 'closed'; until: string } | undefined>();
 ${['generated', 'defined']
@@ -125,12 +137,50 @@ ${['generated', 'defined']
       "call('add', { at: '' })",
       "call('add', { at: 1 }, { file })",
       "call('find', undefined, { file })",
+      "call('add', { at: '' }, { file, uploadMethod: 'PATCH' })",
+      "stream('feed', { after: '' }, { resumeFrom: () => ({ after: 1 }) })",
+      "stream('feed', { after: '' }, { resumeFrom: (_, items) => items })",
+      "stream('feed', { after: '' }, { resumeFrom: () => {} })",
+      "stream('feed', { after: '' }, { resume: (_, last) => ({ after: last.at.getTime() }) })",
+      "stream('count', { at: '' }, { file, resume: () => ({ at: '' }) })",
+      ...['resume', 'resumeFrom', 'onResume'].map((name) => `call('find', undefined, { ${name}: () => undefined })`),
+      "call('find', undefined, resuming)",
     ].map((call) => `${api}.${call}`),
   )
   .concat("defined.call('tag', new Set(['a']))", "httpClient<typeof shopMethods>('/', { paths: { missing: 'a' } })")
   .map((mistake) => `// @ts-expect-error\n${mistake};`)
   .join('\n')}
 `;
+
+const LIMITS = `
+import type { Service, Stream, int32 } from 'rpcnet';
+/** @minLength 1 */
+export type Name = string;
+export interface Pet { name: Name; /** @max 40 */ age?: int32 }
+export interface Owner {
+  name: Name;
+  /** @minLength 1 @maxLength 2 */ pets: Pet[];
+  /** @maxLength 2 */ scores: number[];
+  byRoom: Record<string, Pet>;
+  pair: [string, Name];
+}
+export interface FormService extends Service {
+  save(owner: Owner): Promise<void>;
+  add(owner: Owner, file: Stream<Uint8Array>): Promise<void>;
+}`;
+
+/** Prints the issues that a page gets for each change of a valid request, from a call and from an upload. */
+const ISSUE_RECORDER = `
+import { httpClient } from 'rpcnet/browser';
+import { HttpGateway } from 'rpcnet/http';
+import { formMethods, formService } from './limits/form/index.ts';
+const gateway = new HttpGateway(formService({ save() {}, add() {} })).routes('', formMethods, { save: true, add: true });
+const api = httpClient('http://' + (await gateway.listen('127.0.0.1:0')));
+const valid = { name: 'Ada', pets: [{ name: 'Rex' }], scores: [1], byRoom: {}, pair: ['a', 'b'] };
+for (const change of JSON.parse(process.argv[2]))
+  for (const [name, options] of [['save'], ['add', { file: new Blob(['a']) }]])
+    console.log(JSON.stringify(await api.call(name, { owner: { ...valid, ...change } }, options).catch(({ issues }) => issues)));
+await gateway.close();`;
 
 const SERVER = `
 import { HttpGateway } from 'rpcnet/http';
@@ -183,6 +233,38 @@ describe('the types of rpcnet/browser', () => {
         assert.deepEqual(await errorsIn('page.ts', { exactOptionalPropertyTypes }, compiler), []);
       });
 
+  it('include the issues of generated code, with the whole path of a wrong type or a violated limit', async () => {
+    const pet = { name: 'Rex' };
+    const mistakes = [
+      [{ name: 7 }, ['name'], 'expected a string, got the number 7'],
+      [{ name: '' }, ['name'], "expected at least 1 characters, got '' of length 0"],
+      [{ pets: [pet, { name: '' }] }, ['pets', 1, 'name'], "expected at least 1 characters, got '' of length 0"],
+      [{ pets: [{ ...pet, age: 41 }, pet] }, ['pets', 0, 'age'], 'expected a number of at most 40, got 41'],
+      [{ pets: [] }, ['pets'], 'expected from 1 to 2 items, got 0'],
+      [{ pets: [pet, pet, pet] }, ['pets'], 'expected from 1 to 2 items, got 3'],
+      [{ scores: [1, 2, 3] }, ['scores'], 'expected at most 2 items, got 3 items'],
+      [
+        { byRoom: { a: pet, b: { ...pet, age: 41 } } },
+        ['byRoom', 'b', 'age'],
+        'expected a number of at most 40, got 41',
+      ],
+      [{ pair: ['a', ''] }, ['pair', 1], "expected at least 1 characters, got '' of length 0"],
+    ];
+    await project.write('form.rpc.ts', LIMITS);
+    await project.write('issues.ts', ISSUE_RECORDER);
+    await project.run('npx rpcnet-gen --input form.rpc.ts --output limits --import-extension ts');
+    const printed = await project.run(
+      `node --import tsx issues.ts '${JSON.stringify(mistakes.map(([change]) => change))}'`,
+    );
+    assert.deepEqual(
+      printed
+        .trim()
+        .split('\n')
+        .map((line) => JSON.parse(line)),
+      mistakes.flatMap(([, path, message]) => Array(2).fill([{ path: ['owner', ...path], message }])),
+    );
+  });
+
   it('need nothing but the types of a browser', async () => {
     await project.write('alone.ts', "export * from 'rpcnet/browser';");
     assert.deepEqual(await errorsIn('alone.ts', { skipLibCheck: false }), []);
@@ -190,9 +272,9 @@ describe('the types of rpcnet/browser', () => {
 });
 
 describe('the code of rpcnet/browser', () => {
-  it('imports nothing, and takes at most 4 kB, minified and gzipped', async () => {
+  it('imports nothing, and takes less than 5 kB, minified and gzipped', async () => {
     const { code } = await transform(readFileSync(join(REPOSITORY, 'dist/browser.js'), 'utf8'), { minify: true });
     assert.doesNotMatch(code, /\b(import|require|Buffer|process)\b/);
-    assert.ok(gzipSync(code).length <= 4_000, `It takes ${gzipSync(code).length} bytes`);
+    assert.ok(gzipSync(code).length < 5_000, `It takes ${gzipSync(code).length} bytes`);
   });
 });

@@ -1,10 +1,10 @@
-// docs/browser.md with the packed package: Vite builds its page, and Chromium opens the page behind
-// nginx with two gateways and two workers.
+// The pages of the README and of docs/browser.md with the packed package: Vite builds each page, and
+// Chromium opens it behind nginx with two gateways and two workers.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
-import { after, before, describe, it } from 'node:test';
+import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type Browser, chromium } from 'playwright-core';
+import { chromium } from 'playwright-core';
 import { ReadmeProject } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { filesOf } from '../support/manual-files.ts';
@@ -13,76 +13,116 @@ import { needs, shell, TOOLS } from './shell.ts';
 
 const WORDS = Array.from({ length: 40 }, (_, index) => `w${index}`).join(' ');
 
-describe('the page of the manual', { skip: needs('nginx').skip || needs('chromium').skip }, () => {
-  let project: ReadmeProject;
-  let browser: Browser;
-  let url: string;
-  const [gateways, workers] = [[], []];
+const NEEDS_PROGRAMS = { skip: needs('nginx').skip || needs('chromium').skip };
 
-  before(async () => {
-    project = await ReadmeProject.create();
-    const [web, ...ports] = await freePorts(5);
-    const [http, seeds] = [ports.slice(0, 2), ports.slice(2)].map((some) => some.map((port) => `127.0.0.1:${port}`));
-    url = `http://127.0.0.1:${web}`;
-    const files = filesOf('docs/browser.md', { hasContinuations: false });
-    // The programs get their addresses, and print who serves the stream.
-    const seedList = `seeds: ${JSON.stringify(seeds)}`;
-    const change = (name, from, to) => {
-      assert.ok(files.get(name).includes(from), `${name} lacks ${from}`);
-      files.set(name, files.get(name).replace(from, to));
-    };
-    change('api.ts', "listen: '127.0.0.1:4001'", `listen: process.argv[2], ${seedList}`);
-    change('api.ts', "'127.0.0.1:8080'", 'process.argv[3]');
-    change('api.ts', 'generate: () => ({', "generate: () => (console.log('streams'), {");
-    change('worker.ts', "seeds: ['127.0.0.1:4001']", seedList);
-    change('worker.ts', 'const words', "console.log('streams'); const words");
-    files.set('worker.ts', `${files.get('worker.ts')}console.log('joined');`);
-    files.set('page.ts', `${files.get('page.ts')}document.body.append('END');`);
-    files.set('package.json', '{ "type": "module" }');
-    files.set('index.html', '<!doctype html><script type="module" src="./page.ts"></script><body></body>');
-    files.set('nginx.conf', nginxConfig(web, http));
-    for (const [name, code] of files) await project.write(name, code);
-    await project.run(`npx rpcnet certs && npx rpcnet-gen --input . --output generated && ${TOOLS}/.bin/vite build`);
-    for (const index of [0, 1]) {
-      gateways.push(project.start(`exec node --import tsx api.ts ${seeds[index]} ${http[index]}`));
-      workers.push(project.start('exec node --import tsx worker.ts'));
-    }
-    project.start(`exec nginx -p ${project.folder} -c nginx.conf -e stderr`);
-    await Promise.all([
-      ...gateways.map((one) => one.waitFor('listening')),
-      ...workers.map((one) => one.waitFor('joined')),
-    ]);
-    while (!existsSync(`${project.folder}/pid`)) await sleep(50);
-    browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+/** Reads the files of a page of the manual. `change` replaces a text that must be in a file. */
+function editableFilesOf(page) {
+  const files = filesOf(page, { hasContinuations: false });
+  const change = (name, from, to) => {
+    assert.ok(files.get(name).includes(from), `${name} lacks ${from}`);
+    files.set(name, files.get(name).replace(from, to));
+  };
+  return { files, change };
+}
+
+/**
+ * Starts `api.ts` and `worker.ts` twice each, and opens a browser. Both programs must print
+ * "streams" when they serve a stream.
+ */
+async function startSite(t, { files, change }) {
+  const project = await ReadmeProject.create();
+  t.after(() => project.close());
+  const [web, ...ports] = await freePorts(5);
+  const [http, seeds] = [ports.slice(0, 2), ports.slice(2)].map((some) => some.map((port) => `127.0.0.1:${port}`));
+  const seedList = `seeds: ${JSON.stringify(seeds)}`;
+  change('api.ts', "listen: '127.0.0.1:4001'", `listen: process.argv[2], ${seedList}`);
+  change('api.ts', "'127.0.0.1:8080'", 'process.argv[3]');
+  change('worker.ts', "seeds: ['127.0.0.1:4001']", seedList);
+  files.set('worker.ts', `${files.get('worker.ts')}console.log('joined');`);
+  files.set('end.ts', "import './page.ts'; document.body.append('END');");
+  files.set('package.json', '{ "type": "module" }');
+  files.set('index.html', '<!doctype html><script type="module" src="./end.ts"></script><body></body>');
+  files.set('nginx.conf', nginxConfig(web, http));
+  for (const [name, code] of files) await project.write(name, code);
+  await project.run(`npx rpcnet certs && npx rpcnet-gen --input . --output generated && ${TOOLS}/.bin/vite build`);
+  const gateways = [0, 1].map((index) => project.start(`exec node --import tsx api.ts ${seeds[index]} ${http[index]}`));
+  const workers = [0, 1].map(() => project.start('exec node --import tsx worker.ts'));
+  project.start(`exec nginx -p ${project.folder} -c nginx.conf -e stderr`);
+  await Promise.all([
+    ...gateways.map((one) => one.waitFor('listening')),
+    ...workers.map((one) => one.waitFor('joined')),
+  ]);
+  while (!existsSync(`${project.folder}/pid`)) await sleep(50);
+  return { url: `http://127.0.0.1:${web}`, gateways, workers, page: await openPage(t) };
+}
+
+async function openPage(t) {
+  const browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+  t.after(() => browser.close());
+  return browser.newPage();
+}
+
+/** Kills the stream's worker when the page shows the first text, and its gateway at the second. */
+async function readWithKills({ url, page, gateways, workers }, path, [firstText, secondText]) {
+  const errors = [];
+  page.on('pageerror', (error) => errors.push(error));
+  await page.goto(url + path, { waitUntil: 'commit' });
+  for (const [text, programs] of [
+    [firstText, workers],
+    [secondText, gateways],
+  ]) {
+    await page.waitForFunction((shown) => document.body?.textContent.includes(shown), text);
+    // A page that resumes after its worker's death may have reached the other gateway too.
+    const lastStartOf = ({ printed }) => Number([...printed.matchAll(/streams (\d+)/g)].at(-1)?.[1] ?? 0);
+    programs.toSorted((a, b) => lastStartOf(b) - lastStartOf(a))[0].kill();
+  }
+  await page.getByText('END').waitFor({ timeout: 60_000 });
+  // The handler has run once at the start, and once more after each kill.
+  assert.deepEqual([workers.flatMap(({ printed }) => printed.match(/streams/g) ?? []).length, errors], [3, []]);
+  return page.textContent('body');
+}
+
+const PRINT_START = "console.log('streams', String(Date.now()))";
+
+function filesOfBrowserPage(routeOptions = '{}') {
+  const editable = editableFilesOf('docs/browser.md');
+  editable.change('api.ts', 'generate: true', `generate: () => (${PRINT_START}, ${routeOptions})`);
+  editable.change('worker.ts', 'const words', `${PRINT_START}; const words`);
+  return editable;
+}
+
+describe('a page whose worker and then whose gateway are killed', NEEDS_PROGRAMS, () => {
+  it('shows every letter once, with the code of the README and a plain route', async (t) => {
+    const editable = editableFilesOf('README.md');
+    const { files, change } = editable;
+    files.set('page.ts', codeBlocks(sectionOf(readDocument('README.md'), 'Types and streams in a web page'), 'ts')[0]);
+    files.set('worker.ts', files.get('model.ts'));
+    change('worker.ts', 'const rest', `${PRINT_START}; const rest`);
+    // The README leaves the gateway to docs/browser.md.
+    files.set('api.ts', editableFilesOf('docs/browser.md').files.get('api.ts').replaceAll('inference', 'completion'));
+    change('api.ts', 'complete: true,\n  generate: true', `complete: () => (${PRINT_START}, {})`);
+    const text = await readWithKills(await startSite(t, editable), '/', ['You a', 'You asked: Why']);
+    assert.equal(text, 'You asked: Why is the sky blue?END');
   });
 
-  after(async () => {
-    await browser?.close();
-    await project?.close();
+  it('shows every word once, with the code of docs/browser.md', async (t) => {
+    const site = await startSite(t, filesOfBrowserPage());
+    assert.equal(await readWithKills(site, `/?prompt=${WORDS}`, ['w2 ', 'w15 ']), `You said: ${WORDS} END`);
+    assert.equal(await site.page.title(), `You said: ${WORDS}`);
   });
 
-  it('shows every item once and in order, although its worker and then its gateway are killed', async () => {
-    const page = await browser.newPage();
-    const errors = [];
-    page.on('pageerror', (error) => errors.push(error));
-    await page.goto(`${url}/?prompt=${WORDS}`);
-    const streaming = (programs) => programs.filter(({ stdout }) => stdout.includes('streams'));
-    for (const [word, programs] of [
-      ['w2 ', workers],
-      ['w15 ', gateways],
-    ]) {
-      await page.waitForFunction((text) => document.body.textContent.includes(text), word);
-      assert.equal(streaming(programs).length, 1);
-      streaming(programs)[0].kill();
-    }
-    await page.getByText('END').waitFor({ timeout: 60_000 });
-    assert.equal(await page.textContent('body'), `You said: ${WORDS} END`);
-    assert.equal(await page.title(), `You said: ${WORDS}`);
-    assert.deepEqual([streaming(workers).length, streaming(gateways).length, errors], [2, 2, []]);
+  it('shows every word once, if only the route passes resume', async (t) => {
+    const resume = 'resume: (request, last) => ({ ...request, after: last.index }),';
+    const editable = filesOfBrowserPage(`{ ${resume} }`);
+    editable.change('page.ts', resume, '');
+    const site = await startSite(t, editable);
+    assert.equal(await readWithKills(site, `/?prompt=${WORDS}`, ['w2 ', 'w15 ']), `You said: ${WORDS} END`);
   });
+});
 
-  it("gets clear errors for a login redirect, a proxy's page and a lost network", async () => {
-    const page = await browser.newPage();
+describe('a call of a page', NEEDS_PROGRAMS, () => {
+  it("gets clear errors for a login redirect, a proxy's page and a lost network", async (t) => {
+    const { page, url } = await startSite(t, filesOfBrowserPage());
     await page.goto(`${url}/client/browser.js`);
     const failureAt = (path) =>
       page.evaluate(`import('/client/browser.js').then(({ httpClient }) => {

@@ -2,7 +2,7 @@ import { changedError, type FailedAttempt, isUnreadable, RpcError } from '../../
 import type { AnySignal } from '../../base/util/abort.ts';
 import { waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../../rpc/call-signal.ts';
-import { type CallOptions, isIdempotentCall, resolveTimeoutMs } from '../../rpc/channel.ts';
+import { type CallOptions, isIdempotentCall, ON_ATTEMPT_FAILURE, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
 import { unknownMethod } from '../../rpc/engine/served-methods.ts';
 import type { AttemptCounts } from '../../rpc/meters/call-meter.ts';
@@ -262,7 +262,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return new Attempt(this, worker, now);
   }
 
-  #recordFailure({ worker, startedAt, cancelled }: Attempt, failure: Failure): void {
+  #recordFailure({ worker, startedAt, cancelled, hasLeftFailedWorker }: Attempt, failure: Failure): void {
     const { error } = failure;
     const now = this.#now();
     const attemptSummary = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
@@ -271,7 +271,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.triedWorkers.add(worker.nodeId);
     this.#wasAccepted ||= !error.notTaken;
     this.#hasLostWorker = failure.kind === 'lost' || failure.kind === 'shutdown';
-    if (!cancelled) this.policy.failed(failure, now);
+    if (cancelled) return;
+    this.policy.failed(failure, now);
+    this.options[ON_ATTEMPT_FAILURE]?.(failure.hasCrashed || hasLeftFailedWorker);
   }
 
   /**

@@ -1,4 +1,5 @@
 import { ERROR_CODES, type ErrorCode } from '../../base/errors/codes.ts';
+import type { FailureFacts, HttpIssue } from './protocol.ts';
 
 /** The error that every failed call of an `HttpClient` throws. */
 export class HttpClientError<TDetails = unknown> extends Error {
@@ -9,6 +10,11 @@ export class HttpClientError<TDetails = unknown> extends Error {
   readonly details: TDetails | undefined;
   /** How long to wait before trying again, if the service or the gateway has said so. */
   readonly retryAfterMs: number | undefined;
+  /**
+   * What is wrong with each field, if the gateway has found the request invalid. A schema reports
+   * up to 50 problems, and generated code reports only the first. Absent from any other error.
+   */
+  declare readonly issues?: readonly HttpIssue[];
 
   /** @internal */
   constructor(
@@ -23,11 +29,22 @@ export class HttpClientError<TDetails = unknown> extends Error {
   }
 }
 
+/** Has an entry for each error that a gateway has reported. @internal */
+export const REPORTED_FACTS: WeakMap<HttpClientError, FailureFacts> = new WeakMap();
+
+/** Returns the error for an option with a wrong value. @internal */
+export function invalidOption(name: string, expected: string, value: unknown): HttpClientError {
+  return new HttpClientError('INVALID_ARGUMENT', `Expected ${name} to be ${expected}, got ${value}`);
+}
+
 /** Parses an error that a gateway has sent. Returns undefined for any other text. @internal */
 export function parseError(text: string): HttpClientError | undefined {
   try {
-    const { code, message, details, retryAfterMs } = JSON.parse(text);
-    return Object.hasOwn(ERROR_CODES, code) ? new HttpClientError(code, message, { details, retryAfterMs }) : undefined;
+    const { code, message, details, retryAfterMs, issues, ...facts } = JSON.parse(text);
+    if (!Object.hasOwn(ERROR_CODES, code)) return undefined;
+    const error = new HttpClientError(code, message, { details, retryAfterMs });
+    REPORTED_FACTS.set(error, facts);
+    return Object.assign(error, issues && { issues });
   } catch {
     // The text is a proxy's page.
     return undefined;

@@ -1,6 +1,6 @@
 // The type of a page's client, which is derived from the types of a service's methods.
 import type { HttpClientError } from './client-error.ts';
-import type { HttpRequestOptions } from './page-call.ts';
+import type { HttpRequestOptions, HttpStreamOptions } from './page-call.ts';
 
 /** Calls the methods of one service through an `HttpGateway`. Create it with `httpClient`. */
 export interface HttpClient<TMethods, TError = never> {
@@ -17,13 +17,14 @@ export interface HttpClient<TMethods, TError = never> {
    * Calls a method that returns a stream, when the first item is requested. Leaving the loop
    * cancels the handler.
    *
-   * If the route passes `resume`, the client reconnects after a lost connection, and no item is
-   * lost or repeated. Any other stream that is cut off throws `UNAVAILABLE`.
+   * If the page passes `resume` or `resumeFrom`, or the route passes `resume`, a broken stream
+   * continues, and no item is lost or repeated. Any other stream that is cut off throws
+   * `UNAVAILABLE`.
    * @throws HttpClientError
    */
   stream<Name extends NamesOf<TMethods, 'serverStreaming' | 'bidirectional'>>(
     name: Name,
-    ...rest: ArgumentsOf<TMethods[Name]>
+    ...rest: ArgumentsOf<TMethods[Name], HttpStreamOptions<HttpRequestOf<TMethods[Name]>, HttpResultOf<TMethods[Name]>>>
   ): AsyncIterableIterator<HttpResultOf<TMethods[Name]>>;
   /**
    * Returns whether `error` comes from a failed call of an `HttpClient`. Only a typed error has
@@ -173,12 +174,21 @@ type NamesOf<TMethods, TKind> = {
   [Name in keyof TMethods & string]: [KindOf<TMethods[Name]>] extends [TKind] ? Name : never;
 }[keyof TMethods & string];
 
-type ArgumentsOf<TMethod, TRequest = HttpRequestOf<TMethod> | EmptyRequestOf<TMethod>> =
+type ArgumentsOf<
+  TMethod,
+  TOptions = OptionsWithoutResume,
+  TRequest = HttpRequestOf<TMethod> | EmptyRequestOf<TMethod>,
+> =
   IsUpload<TMethod> extends true
-    ? [request: TRequest, options: HttpRequestOptions & { readonly file: Blob }]
+    ? [request: TRequest, options: OptionsWithoutResume & { readonly file: Blob }]
     : undefined extends TRequest
-      ? [request?: TRequest, options?: HttpRequestOptions & { readonly file?: never }]
-      : [request: TRequest, options?: HttpRequestOptions & { readonly file?: never }];
+      ? [request?: TRequest, options?: TOptions & { readonly file?: never }]
+      : [request: TRequest, options?: TOptions & { readonly file?: never }];
+
+/** Calls with one result and uploads never resume, so the compiler rejects the options for that. */
+type OptionsWithoutResume = HttpRequestOptions & {
+  readonly [Name in Exclude<keyof HttpStreamOptions<never, never>, keyof HttpRequestOptions>]?: never;
+};
 
 /** A generated method without required parameters takes `undefined` and `{}` alike. */
 type EmptyRequestOf<TMethod> =

@@ -6,6 +6,35 @@
  */
 export const CLIENT_PARAMETER = ';client=rpcnet';
 
+/**
+ * Precedes {@link CLIENT_PARAMETER} if the page resumes the stream with a function of its own. The
+ * gateway then does not call the route's function, and sends no event ids.
+ */
+export const PAGE_RESUMES_PARAMETER = ';resume=page';
+
+/** The further fields of a stream's error for `httpClient`. A gateway of 0.7.0 sends none. */
+export interface FailureFacts {
+  /** Whether another attempt can succeed. */
+  readonly retryable?: boolean;
+  /** Whether no handler has received the request. */
+  readonly notTaken?: boolean;
+  /**
+   * How many workers have crashed or vanished with the request within {@link CRASH_MEMORY_MS}. At
+   * most 2.
+   */
+  readonly crashes?: number;
+}
+
+/** How long a worker's crash counts against a stream. A Node.js caller uses the same time. */
+export const CRASH_MEMORY_MS = 3_600_000;
+
+/** One problem of an invalid request. */
+export interface HttpIssue {
+  /** The names and indexes that lead to the field. Empty for a problem of the whole request. */
+  readonly path: readonly (string | number)[];
+  readonly message: string;
+}
+
 /** The field of an upload's form that holds all parameters as JSON. */
 export const PARAMETERS_FIELD = '$parameters';
 

@@ -5,10 +5,11 @@ import { decodeRequest } from '../../rpc/server/decode-request.ts';
 import { toDynamicMethod } from '../../rpc/wire/dynamic/dynamic-method.ts';
 import { toJson } from '../../rpc/wire/dynamic/json-scalars.ts';
 import { schemaJsonReader } from '../../rpc/wire/dynamic/schema-json.ts';
+import { findPathAt } from '../../rpc/wire/dynamic/unknown-value.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from '../../rpc/wire/method.ts';
 import { wasReceived } from '../../rpc/wire/standard-schema.ts';
 import { writeAny } from '../../rpc/wire/values/any.ts';
-import { toEncodeError } from '../../rpc/wire/values/mismatch.ts';
+import { issuesOf, type LimitIssue, toEncodeError, withIssues } from '../../rpc/wire/values/mismatch.ts';
 
 /**
  * Converts a method's requests and responses between JSON and typed values. The conversion goes
@@ -52,12 +53,26 @@ export class JsonMethod<TRequest, TResponse> {
       schemaValue === undefined
         ? encodeToReader(this.#jsonMethod.request, json)
         : encodeToReader(this.#typedMethod.request, schemaValue as TRequest);
-    const decodedRequest = decodeRequest(this.#typedMethod, reader);
+    const decodedRequest = this.#decode(reader, json);
     return {
       request: (this.#readSchemaJson ? schemaValue : decodedRequest) as TRequest,
       received: decodedRequest,
       memoryBytes: reader.memoryTaken,
     };
+  }
+
+  /** Decodes a request. If generated code finds a limit violated, the issue gets its path. */
+  #decode(reader: ByteReader, json: unknown): unknown {
+    const { bytes, position: start, end } = reader;
+    try {
+      return decodeRequest(this.#typedMethod, reader);
+    } catch (error) {
+      const [issue] = (issuesOf(error) ?? []) as readonly LimitIssue[];
+      if (this.#readSchemaJson !== undefined || issue === undefined) throw error;
+      const path = findPathAt(this.layout, bytes.subarray(start, end), reader.position - start);
+      if (issue.isOfWholeList) path.pop();
+      throw withIssues(error as RpcError, [{ message: issue.message, path: withKeys(path, json) }]);
+    }
   }
 
   #toSchemaValue(json: unknown): unknown {
@@ -144,6 +159,16 @@ export interface CheckedRequest<TRequest> {
   readonly received: unknown;
   /** The memory that `received` takes, excluding the contents of its strings and byte arrays. */
   readonly memoryBytes: number;
+}
+
+/** Replaces each index in a path that stands for an entry of a JSON object with that entry's key. */
+function withKeys(path: readonly (string | number)[], json: unknown): (string | number)[] {
+  let value = json as Record<string | number, unknown> | undefined;
+  return path.map((step) => {
+    const key = typeof step === 'number' && !Array.isArray(value) ? (Object.keys(value ?? {})[step] ?? step) : step;
+    value = value?.[key] as typeof value;
+    return key;
+  });
 }
 
 const MAX_KEPT_BYTES = 65_536;

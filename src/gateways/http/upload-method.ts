@@ -11,6 +11,7 @@ import {
   readLayoutType,
   resolveReference,
 } from '../../rpc/wire/type-layout/layout.ts';
+import { issuesOf, withIssues } from '../../rpc/wire/values/mismatch.ts';
 import { PARAMETERS_FIELD } from '../browser/protocol.ts';
 import type { CheckedRequest, JsonMethod } from './json-method.ts';
 import { type ParsedJson, parseBody } from './request-bodies.ts';
@@ -121,5 +122,10 @@ function refuseParameters(thrown: unknown, form: readonly Field[] | undefined): 
   // each schema library words that error differently.
   const advice =
     form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
-  throw new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);
+  const error = new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);
+  const issues = issuesOf(thrown)?.map(({ message, path = [] }) => ({
+    message,
+    path: Array.from(path).slice(path[0] === '$parameters' ? 1 : 0),
+  }));
+  throw withIssues(error, issues);
 }

@@ -4,6 +4,7 @@ import { forApplication } from '../streams/shared-memory.ts';
 import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { malformedText } from '../wire/payloads.ts';
+import { issuesOf, withIssues } from '../wire/values/mismatch.ts';
 
 /**
  * Decodes a request. Returns a promise of the request if the method's schema is asynchronous.
@@ -43,7 +44,8 @@ function checkedRequest(method: AnyMethod, request: Promise<unknown>): Promise<u
  * Converts any error that a codec throws while decoding a request into an `INVALID_ARGUMENT` error.
  */
 function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
-  return undecodableRequestError(malformedText(method.name, RpcError.from(cause).message));
+  const error = undecodableRequestError(malformedText(method.name, RpcError.from(cause).message));
+  return withIssues(error, issuesOf(cause));
 }
 
 /**

@@ -10,7 +10,7 @@ import type { Codec } from './method.ts';
 import { AnyCodec } from './values/any.ts';
 import { type DefaultSource, withDefaults } from './values/defaults.ts';
 import { DeletableDefaults } from './values/deletable-defaults.ts';
-import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
+import { formatPath, type Issue, toEncodeError, ValueMismatch, withIssues } from './values/mismatch.ts';
 
 /**
  * A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod,
@@ -29,11 +29,6 @@ export interface StandardSchema<TInput = unknown, TOutput = TInput> {
 }
 
 type Result<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
-
-interface Issue {
-  readonly message: string;
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
-}
 
 /**
  * Creates the codec for a method's requests. The client sends the value without validating it. The
@@ -306,7 +301,7 @@ function isPending(result: Result<unknown> | PromiseLike<Result<unknown>>): resu
 function toReceived(result: Result<unknown>, root: string): unknown {
   if (result.issues === undefined) return result.value;
   const { path, message } = toMismatch(result.issues);
-  throw new MalformedBytesError(`${formatPath(root, path)}: ${message}`);
+  throw withIssues(new MalformedBytesError(`${formatPath(root, path)}: ${message}`), result.issues);
 }
 
 function toValue(result: Result<unknown>): unknown {

@@ -23,6 +23,27 @@ export function describeUnknownValue(layout: MethodLayout, request: Uint8Array):
   return undefined;
 }
 
+/**
+ * Returns the path of the last value in an encoded request that begins before `position`. If a
+ * generated decoder has stopped at that position, this is the value that the decoder has refused.
+ * An entry of a record or a map appears in the path with its index.
+ */
+export function findPathAt(layout: MethodLayout, request: Uint8Array, position: number): (string | number)[] {
+  const bytes = new ByteReader(request);
+  let path: (string | number)[] = [];
+  try {
+    const { type, resolve } = parsedRequest(layout);
+    const reader: ValueReader = new ValueReader(bytes, resolve, () => {
+      if (bytes.position >= position) throw new RangeError('The position is reached');
+      path = [...reader.path];
+    });
+    reader.readMessage(type);
+  } catch {
+    // The rest of the request does not matter.
+  }
+  return path;
+}
+
 interface ParsedRequest {
   readonly type: ReturnType<typeof readLayoutType>;
   readonly resolve: ReturnType<typeof createResolver>;

@@ -34,8 +34,11 @@ export class ValueReader {
   readonly path: (string | number)[] = [];
   readonly #reader: ByteReader;
   readonly #resolveType: (type: LayoutType) => ResolvedType;
+  readonly #onValue: (() => void) | undefined;
 
-  constructor(reader: ByteReader, resolve: (type: LayoutType) => ResolvedType) {
+  /** `onValue` is called before each nested value is read. */
+  constructor(reader: ByteReader, resolve: (type: LayoutType) => ResolvedType, onValue?: () => void) {
+    this.#onValue = onValue;
     this.#reader = reader;
     this.#resolveType = resolve;
   }
@@ -52,6 +55,7 @@ export class ValueReader {
   }
 
   #readValue(type: LayoutType, depth: number): unknown {
+    this.#onValue?.();
     const resolvedType = this.#resolveType(type);
     switch (resolvedType.kind) {
       case 'scalar':
@@ -70,7 +74,7 @@ export class ValueReader {
     }
   }
 
-  #readField(name: string, type: LayoutType, depth: number): unknown {
+  #readField(name: string | number, type: LayoutType, depth: number): unknown {
     this.path.push(name);
     const value = this.#readValue(type, depth);
     this.path.pop();
@@ -191,11 +195,12 @@ export class ValueReader {
   #readTuple({ parts }: LayoutComposite, depth: number): unknown {
     this.#reader.take(ARRAY_CHARGE_BYTES + FIELD_CHARGE_BYTES * parts.length);
     const { required, optional, rest } = tupleParts(parts);
-    const values = required.map((part) => this.#readValue(part, depth));
+    const values = required.map((part, index) => this.#readField(index, part, depth));
     if (rest === undefined && optional.length === 0 && required.length > 0) return values;
     const itemCount = this.#reader.readCount();
     if (rest === undefined) checkTupleCount(itemCount, optional.length);
-    for (let i = 0; i < itemCount; i++) values.push(this.#readValue((optional[i] ?? rest) as LayoutType, depth));
+    for (let i = 0; i < itemCount; i++)
+      values.push(this.#readField(values.length, (optional[i] ?? rest) as LayoutType, depth));
     return values;
   }
 }

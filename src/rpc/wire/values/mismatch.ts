@@ -23,6 +23,28 @@ export class ValueMismatch extends Error {
   }
 }
 
+/** One problem of a value, in the form in which Standard Schema reports it. */
+export interface Issue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+/**
+ * Records the problems that an error summarizes, and returns the error. The problems stay in this
+ * process, where an HTTP gateway can pass them on to a page.
+ */
+export function withIssues<T extends Error>(error: T, issues: readonly Issue[] | undefined): T {
+  if (issues !== undefined) ISSUES_BY_ERROR.set(error, issues);
+  return error;
+}
+
+/** Returns the problems that {@link withIssues} has recorded for an error. */
+export function issuesOf(error: unknown): readonly Issue[] | undefined {
+  return ISSUES_BY_ERROR.get(error as object);
+}
+
+const ISSUES_BY_ERROR = new WeakMap<object, readonly Issue[]>();
+
 /** What was expected: a description, or the allowed literals. */
 export type Expected = string | readonly LiteralValue[];
 
@@ -51,7 +73,8 @@ export function within(error: unknown, ...path: (string | number)[]): unknown {
  */
 export function toEncodeError(method: string, root: string, error: unknown): RpcError {
   if (error instanceof ValueMismatch) {
-    return new RpcError('INVALID_ARGUMENT', `${method}: ${formatPath(root, error.path)}: ${error.message}`);
+    const message = `${method}: ${formatPath(root, error.path)}: ${error.message}`;
+    return withIssues(new RpcError('INVALID_ARGUMENT', message), [error]);
   }
   const { message } = RpcError.from(error);
   return new RpcError('INVALID_ARGUMENT', `${method}: ${root || 'request'}: cannot be encoded: ${message}`, {
@@ -68,7 +91,7 @@ export function toDecodeError(method: string, root: string, error: unknown): Mal
   const errorMessage = `${method}: ${root || 'request'}: ${message}`;
   return error instanceof UnknownValueError
     ? new UnknownValueError(errorMessage)
-    : new MalformedBytesError(errorMessage);
+    : withIssues(new MalformedBytesError(errorMessage), issuesOf(error));
 }
 
 function describeMismatch(value: unknown, expected: Expected): string {
@@ -197,7 +220,15 @@ export function outOfLimits(value: unknown, expected: string, ...path: (string |
  * Creates the error for a received value that violates a declared limit, such as a maximum length.
  */
 export function receivedOutOfLimits(value: unknown, expected: string, name: string): MalformedBytesError {
-  return new MalformedBytesError(`${name}: expected ${expected}, got ${describeSize(value)}`);
+  const message = `expected ${expected}, got ${describeSize(value)}`;
+  const issue: LimitIssue = { message, isOfWholeList: Array.isArray(value) && value.length > 0 };
+  return withIssues(new MalformedBytesError(`${name}: ${message}`), [issue]);
+}
+
+/** A violated limit. This issue has no path, because generated decoders do not track one. */
+export interface LimitIssue extends Issue {
+  /** Whether the decoder had read all items of a list before it checked the list's length. */
+  readonly isOfWholeList: boolean;
 }
 
 function describeSize(value: unknown): string {
