@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { RpcError } from 'rpcnet';
-import type { Format } from './generated/media/index.ts';
+import type { Format, Target } from './generated/media/index.ts';
 
 const OUTPUT_FLAGS: Record<Format, string> = {
   mp4: '-vf scale=320:-2 -c:v libx264 -preset ultrafast -c:a aac -f mp4',
@@ -14,20 +14,25 @@ const OUTPUT_FLAGS: Record<Format, string> = {
 const INPUT_FLAGS = '-format_whitelist mov,matroska,avi,mp3,wav,ogg,flac';
 
 /** Converts the file `in` of a folder to `out`, and yields the share that is done. `READ_RATE=2` slows it to twice the speed of playing. */
-export async function* ffmpeg(folder: string, format: Format, signal: AbortSignal): AsyncGenerator<number> {
+export async function* ffmpeg(
+  folder: string,
+  { format, seconds }: Target,
+  signal: AbortSignal,
+): AsyncGenerator<number> {
   const [from, to] = [join(folder, 'in'), join(folder, 'out')];
   const flags = `-nostdin -nostats -progress pipe:2 -readrate ${process.env.READ_RATE ?? 0} ${INPUT_FLAGS}`;
-  const args = [...flags.split(' '), '-i', from, ...OUTPUT_FLAGS[format].split(' '), to];
+  const limit = seconds === undefined ? [] : ['-t', String(seconds)];
+  const args = [...flags.split(' '), '-i', from, ...limit, ...OUTPUT_FLAGS[format].split(' '), to];
   const child = spawn('ffmpeg', args, { signal, killSignal: 'SIGKILL', stdio: ['ignore', 'ignore', 'pipe'] });
   const closed = once(child, 'close');
   // The error of a cancelled run is thrown below, or not at all if the reader has left.
   closed.catch(() => {});
-  let seconds = 0;
+  let duration = 0;
   let complaint = '';
   for await (const line of createInterface(child.stderr)) {
-    seconds ||= toSeconds(/Duration: ([\d:.]+)/.exec(line)?.[1] ?? '0');
+    duration ||= Math.min(toSeconds(/Duration: ([\d:.]+)/.exec(line)?.[1] ?? '0'), seconds ?? Infinity);
     const microseconds = /^out_time_us=(\d+)/.exec(line)?.[1];
-    if (microseconds && seconds) yield Math.min(1, Number(microseconds) / 1e6 / seconds);
+    if (microseconds && duration) yield Math.min(1, Number(microseconds) / 1e6 / duration);
     if (!line.includes('=')) complaint = line.replace(from, 'the upload');
   }
   const [code] = await closed;

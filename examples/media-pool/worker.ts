@@ -10,12 +10,12 @@ import { mediaService } from './generated/media/index.ts';
 const [nodeId = 'worker-1', seed = '127.0.0.1:4001'] = process.argv.slice(2);
 
 const media = mediaService({
-  async *convert(format, file, { signal }) {
+  async *convert(target, file, { signal }) {
     const folder = await mkdtemp(join(tmpdir(), 'convert-'));
     try {
       await writeFile(join(folder, 'in'), file);
       yield { kind: 'started', worker: nodeId };
-      for await (const done of ffmpeg(folder, format, signal)) yield { kind: 'progress', done };
+      for await (const done of ffmpeg(folder, target, signal)) yield { kind: 'progress', done };
       for await (const bytes of createReadStream(join(folder, 'out'))) yield { kind: 'bytes', bytes };
     } finally {
       await rm(folder, { recursive: true });

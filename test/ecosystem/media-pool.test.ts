@@ -1,6 +1,6 @@
 // examples/media-pool as its README starts it, with real ffmpeg and FastAPI, and its page in Chromium.
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
@@ -22,6 +22,7 @@ describe('examples/media-pool', {
   const programs = new Map<string, RunningProgram>();
   let browser: Browser;
   let url: string;
+  let startGateway: () => Promise<void>;
 
   async function start(name: string, command: string, isReady: string): Promise<void> {
     const program = new RunningProgram(`TMPDIR=${folder} READ_RATE=2 exec ${command}`, folder);
@@ -32,17 +33,18 @@ describe('examples/media-pool', {
     }
   }
 
-  async function submit(output: string, file: string): Promise<Page> {
+  async function submit(output, file, prepare = async (_page) => {}): Promise<Page> {
     const page = await browser.newPage();
     await page.goto(url);
+    await prepare(page);
     await page.selectOption('select', output);
-    await page.setInputFiles('input', join(folder, file));
-    await page.click('button');
+    await page.setInputFiles('#file', join(folder, file));
+    await page.click('#start');
     return page;
   }
 
   async function download(page: Page): Promise<string> {
-    await page.getByText('Download').waitFor();
+    await page.getByText('Download').waitFor({ timeout: 90_000 });
     const [saved] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()]);
     const path = join(folder, saved.suggestedFilename());
     await saved.saveAs(path);
@@ -58,7 +60,8 @@ describe('examples/media-pool', {
     shell(vite('build'));
     await start('vite', `env GATEWAY=http://127.0.0.1:${http} ${vite('preview')} --port ${web}`, 'Local');
     const node = `node --import ${import.meta.resolve('tsx')} ${EXAMPLE}`;
-    await start('gateway', `${node}/gateway.ts ${http} 127.0.0.1:${seed}`, 'listening');
+    startGateway = () => start('gateway', `${node}/gateway.ts ${http} 127.0.0.1:${seed}`, 'listening');
+    await startGateway();
     await start(
       'python',
       `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`,
@@ -92,8 +95,57 @@ describe('examples/media-pool', {
   it('shows what ffmpeg says of a file that is no video', async () => {
     writeFileSync(join(folder, 'text.mp4'), 'no video');
     await (await submit('mp4', 'text.mp4'))
+      .locator('#file-error')
       .getByText(/Choose another file. ffmpeg made no mp4: .*Invalid data/)
       .waitFor();
+  });
+
+  it('shows a wrong length beside its field, and converts only the beginning once the length is corrected', async () => {
+    const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', '0'));
+    await page.locator('#seconds-error').getByText('expected a number from 1 to 3600, got 0').waitFor();
+    await page.fill('#seconds', '2');
+    await page.click('#start');
+    assert.equal(countFrames(await download(page)), 50);
+    assert.equal(await page.textContent('#seconds-error'), '');
+  });
+
+  it('shows the progress of a slow upload, and stops that upload', async () => {
+    writeFileSync(join(folder, 'large.mp4'), Buffer.alloc(4_000_000));
+    const page = await submit('mp4', 'large.mp4', async (page) => {
+      const conditions = { offline: false, latency: 0, downloadThroughput: -1, uploadThroughput: 400_000 };
+      await (await page.context().newCDPSession(page)).send('Network.emulateNetworkConditions', conditions);
+    });
+    await page.waitForFunction('document.querySelector("progress").value > 0.1');
+    assert.equal(await page.textContent('output'), 'Uploading');
+    await page.click('#stop');
+    await page.getByText('Stopped').waitFor();
+    assert.ok(await page.evaluate('document.querySelector("progress").value < 1'));
+  });
+
+  it('stops ffmpeg with the stop button', async () => {
+    const page = await submit('mp4', 'film.mp4');
+    await page.waitForFunction('document.querySelector("progress").value > 0');
+    const conversions = () => readdirSync(folder).filter((name) => name.startsWith('convert-'));
+    assert.equal(conversions().length, 1);
+    await page.click('#stop');
+    await page.getByText('Stopped').waitFor();
+    for (let tries = 0; conversions().length > 0; tries++)
+      await sleep(tries < 300 ? 100 : assert.fail('ffmpeg runs on'));
+    assert.deepEqual([await page.isEnabled('#start'), await page.isVisible('#download')], [true, false]);
+  });
+
+  it('uploads and converts in one request of curl', () => {
+    const events = shell(`curl -sN -F output=mp3 -F file=@film.mp4 ${url}/api/run`, folder);
+    assert.match(events, /"kind":"finished".*event: end/s);
+  });
+
+  it('shows that it reconnects while the gateway is dead, and then delivers every frame', async () => {
+    const page = await submit('mp4', 'film.mp4');
+    await page.waitForFunction('document.querySelector("progress").value > 0.1');
+    programs.get('gateway').kill();
+    await page.getByText('Reconnecting').waitFor();
+    await startGateway();
+    assert.equal(countFrames(await download(page)), FRAMES);
   });
 
   it('delivers every frame when the worker is killed during the job', async () => {
@@ -102,10 +154,11 @@ describe('examples/media-pool', {
     const [victim = ''] = (await page.textContent('output'))?.split(' ') ?? [];
     (programs.get(victim) ?? assert.fail(`The page names "${victim}"`)).kill();
     await page.getByText(`${victim === 'worker-1' ? 'worker-2' : 'worker-1'} converts`).waitFor();
-    const path = await download(page);
-    const frames = shell(
-      `ffprobe -v error -count_frames -select_streams v -show_entries stream=nb_read_frames -of csv=p=0 ${path}`,
-    );
-    assert.equal(Number(frames), FRAMES);
+    assert.equal(countFrames(await download(page)), FRAMES);
   });
 });
+
+function countFrames(path) {
+  const entries = '-show_entries stream=nb_read_frames -of csv=p=0';
+  return Number(shell(`ffprobe -v error -count_frames -select_streams v ${entries} ${path}`));
+}

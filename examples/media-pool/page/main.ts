@@ -1,33 +1,60 @@
 /** Uploads the file, and shows the progress of its conversion. */
 import { httpClient } from 'rpcnet/browser';
-import type { JobError, jobsMethods, Output, Progress } from '../generated/jobs/index.ts';
+import type { JobError, jobsMethods, Output, Progress, Settings } from '../generated/jobs/index.ts';
+import { fetchWithProgress } from './fetch-with-progress.ts';
+import { clearErrors, form, inputs, setRunning, showFieldError, showResult, showStatus, stopButton } from './view.ts';
 
-const form = document.querySelector('form')!;
-const select = document.querySelector('select')!;
-const input = document.querySelector('input')!;
-const bar = document.querySelector('progress')!;
-const status = document.querySelector('output')!;
-const link = document.querySelector('a')!;
+// A proxy may repeat a PUT, which would store the file twice.
+const api = httpClient<typeof jobsMethods, JobError>('/api', { uploadMethod: 'POST' });
 
-const api = httpClient<typeof jobsMethods, JobError>('/api');
+async function runJob(settings: Settings, file: File, signal: AbortSignal): Promise<void> {
+  showStatus('working', 'Uploading', 0);
+  const fetch = fetchWithProgress((share) => showStatus('working', 'Uploading', share));
+  const job = await api.call('upload', { settings }, { file, fetch, signal });
 
-async function convert(output: Output, file: File): Promise<void> {
-  try {
-    for await (const step of api.stream('run', { output }, { file })) show(step);
-  } catch (error) {
-    if (!api.isError(error)) throw error;
-    status.value = error.details ? `Choose another file. ${error.details.reason}` : error.message;
-  }
+  showStatus('working', 'Waiting for a worker', 0);
+  const steps = api.stream(
+    'convert',
+    { job },
+    {
+      signal,
+      // A conversion cannot go on in the middle, so the page sends the same request again.
+      resume: (request) => request,
+      resumeTimeoutMs: 120_000,
+      onResume: () => showStatus('reconnecting', 'Reconnecting…'),
+    },
+  );
+  for await (const step of steps) showStep(step);
 }
 
-function show(step: Progress): void {
-  if (step.kind === 'started') [status.value, bar.value] = [`${step.worker} converts`, 0];
-  else if (step.kind === 'progress') bar.value = step.done;
-  else [status.value, bar.value, link.href, link.hidden] = ['Done', 1, `/api/result?name=${step.name}`, false];
+function showStep(step: Progress): void {
+  if (step.kind === 'started') showStatus('working', `${step.worker} converts`, 0);
+  else if (step.kind === 'progress') showStatus('working', undefined, step.done);
+  else showResult(`/api/result?name=${step.name}`);
 }
 
-form.onsubmit = (event) => {
+function showFailure(error: unknown): void {
+  if (!api.isError(error)) throw error;
+  if (error.code === 'CANCELLED') showStatus('stopped', 'Stopped');
+  else if (error.details) showFieldError('file', `Choose another file. ${error.details.reason}`);
+  // A path leads through the request to a field, as in ['settings', 'seconds'].
+  else if (error.issues) for (const { path, message } of error.issues) showFieldError(String(path.at(-1)), message);
+  else showStatus('failed', error.message);
+}
+
+form.onsubmit = async (event) => {
   event.preventDefault();
-  [status.value, bar.value, link.hidden] = ['Uploading', 0, true];
-  void convert(select.value as Output, input.files![0]!);
+  clearErrors();
+  const file = inputs.file.files?.[0];
+  if (file === undefined) return showFieldError('file', 'Choose a file.');
+  const { value, valueAsNumber: seconds, validity } = inputs.seconds;
+  if (validity.badInput) return showFieldError('seconds', 'Enter a number.');
+  const settings = { output: inputs.output.value as Output, ...(value !== '' && { seconds }) };
+
+  const job = new AbortController();
+  stopButton.onclick = () => job.abort();
+  setRunning(true);
+  await runJob(settings, file, job.signal)
+    .catch(showFailure)
+    .finally(() => setRunning(false));
 };
