@@ -74,8 +74,9 @@ export class Resumption {
     if (facts && crashes > 0) this.#recordCrashes(crashes, error);
     const remainingMs = this.#recordBreak(notTaken);
     const minPauseMs = Math.min((facts && error.retryAfterMs) ?? 0, MAX_RETRY_AFTER_MS);
-    if (resumeTimeoutMs === undefined ? this.#reconnects === MAX_RECONNECTS : remainingMs <= minPauseMs)
-      throw giveUpError(`${this.#reconnects} reconnects have failed`, error);
+    if (resumeTimeoutMs === undefined && this.#reconnects === MAX_RECONNECTS)
+      throw giveUpError(`${MAX_RECONNECTS} reconnects have failed`, error);
+    if (remainingMs <= minPauseMs) throw giveUpError(`The resumeTimeoutMs of ${resumeTimeoutMs} has passed`, error);
     onResume?.(error);
     // The jitter keeps the pages of a dead gateway from all arriving at the next gateway together.
     const backoffMs = Math.min(FIRST_PAUSE_MS * 2 ** this.#reconnects++, MAX_PAUSE_MS) * (0.5 + Math.random());
