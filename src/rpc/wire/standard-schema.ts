@@ -10,7 +10,7 @@ import type { Codec } from './method.ts';
 import { AnyCodec } from './values/any.ts';
 import { type DefaultSource, withDefaults } from './values/defaults.ts';
 import { DeletableDefaults } from './values/deletable-defaults.ts';
-import { formatPath, type Issue, toEncodeError, ValueMismatch, withIssues } from './values/mismatch.ts';
+import { formatPath, toEncodeError, ValueMismatch, withIssues } from './values/mismatch.ts';
 
 /**
  * A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod,
@@ -29,6 +29,11 @@ export interface StandardSchema<TInput = unknown, TOutput = TInput> {
 }
 
 type Result<T> = { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
+
+interface Issue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
 
 /**
  * Creates the codec for a method's requests. The client sends the value without validating it. The
