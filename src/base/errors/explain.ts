@@ -2,8 +2,9 @@ import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
 
 /**
  * Formats a thrown value for a log. The text has the error's stack and `code`, followed by the same
- * for its `cause` and its `errors`. Other properties are left out, because the errors of HTTP
- * clients contain whole requests, including credentials. Never throws.
+ * for its `cause`, its `errors`, and the two errors inside a `SuppressedError`. Other properties are
+ * left out, because the errors of HTTP clients contain whole requests, including credentials. Never
+ * throws.
  */
 export function explain(thrown: unknown): string {
   return errorLines(thrown, new Set()).join('\n');
@@ -27,6 +28,17 @@ export function failedWorkerOf(thrown: unknown): string | undefined {
   return undefined;
 }
 
+/**
+ * Returns the two errors inside a `SuppressedError`, which `using` throws if a disposal fails after
+ * another error, and nothing for any other value. The name is tested, because Node.js 20 lacks the
+ * class, and because `error` can hold a whole response in the error of an HTTP client.
+ */
+export function suppressedErrorsOf(thrown: unknown): { readonly suppressed?: unknown; readonly error?: unknown } {
+  if (!isError(thrown) || thrown.name !== 'SuppressedError') return {};
+  const { suppressed, error } = thrown as { suppressed?: unknown; error?: unknown };
+  return { suppressed, error };
+}
+
 function errorLines(thrown: unknown, seen: Set<unknown>): string[] {
   if (typeof thrown !== 'object' || thrown === null) return [textOf(thrown)];
   if (seen.has(thrown) || seen.size >= MAX_EXPLAINED_ERRORS) return ['…'];
@@ -43,6 +55,7 @@ function errorLines(thrown: unknown, seen: Set<unknown>): string[] {
       ...(Array.isArray(errors)
         ? errors.slice(0, MAX_EXPLAINED_ERRORS).flatMap((error, index) => indentedLines(`errors[${index}]`, error))
         : []),
+      ...Object.entries(suppressedErrorsOf(thrown)).flatMap(([label, error]) => indentedLines(label, error)),
       ...(cause === undefined ? [] : indentedLines('cause', cause)),
     ];
   } catch {

@@ -215,6 +215,16 @@ describe('a node whose seed is not there yet', () => {
     assert.match(warnings[0] ?? '', /worker .*seed:1000: /);
     assert.equal(cluster.nodes().length, 2);
   });
+
+  it('names a lookup that has not finished', async (t) => {
+    const network = new TestCluster();
+    const runtime = network.host('worker');
+    t.mock.method(runtime.datagrams.names, 'addresses', () => new Promise(() => {}));
+    await assert.rejects(network.node('worker', { seeds: ['entry:1000'], joinTimeoutMs: 3_000 }, { runtime }), {
+      message: /name servers may not respond/,
+    });
+    assert.match(network.logs.join('\n'), /could not join yet.*name servers may not respond/);
+  });
 });
 
 describe('a gossip address that others are told', () => {

@@ -2,7 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { explain } from '../../../../src/base/errors/explain.ts';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { Client, Server } from '../../../../src/index.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { TestNetwork } from '../../../../src/testing.ts';
 import { startPair } from '../../../support/test-pair.ts';
 
 describe('an error in a log', () => {
@@ -14,6 +16,33 @@ describe('an error in a log', () => {
       /^TypeError: fetch failed\n.*cause: AggregateError.*errors\[0\]: Error: no route.*code: ECONNREFUSED.*errors\[1\]: second$/s,
     );
     assert.doesNotMatch(text, /secret/);
+  });
+
+  it('has both errors inside a SuppressedError, but not the property error of any other error', () => {
+    const suppressing = (error, suppressed) =>
+      Object.assign(new Error('hidden'), { name: 'SuppressedError', error, suppressed });
+    const text = explain(
+      suppressing(new Error('no close'), suppressing(new Error('no rollback'), new Error('disk full'))),
+    );
+    assert.match(
+      text,
+      /suppressed: .*suppressed: Error: disk full.*error: Error: no rollback.*error: Error: no close/s,
+    );
+    assert.doesNotMatch(explain(Object.assign(new Error('401'), { error: 'secret', suppressed: 'secret' })), /secret/);
+  });
+
+  it('is logged for each bug that a failing disposal has suppressed', async () => {
+    const bugs = [() => new Error('first bug'), () => new Error('second bug')];
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server') });
+    server.registerRaw('T.fail', () => {
+      throw Object.assign(new Error('hidden'), { name: 'SuppressedError', suppressed: bugs.shift()() });
+    });
+    const address = await network.run(server.listen('server:1'));
+    const client = await network.run(Client.connect(address, { ca: 'ca', runtime: network.host('client') }));
+    for (let count = 0; count < 2; count++)
+      await assert.rejects(network.run(client.callRaw('T.fail', Buffer.alloc(0))));
+    assert.match(network.logs.join(), /first bug.*second bug/s);
   });
 
   it('has the fields of a plain object', () => {
