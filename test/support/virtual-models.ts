@@ -57,6 +57,11 @@ export class VirtualModels {
     return this.#mesh.nodes.seed.workers.stats().ejectedWorkers;
   }
 
+  /** How many further attempts the gateway has made, by reason. */
+  get furtherAttempts() {
+    return this.#mesh.nodes.seed.server.runtime.meter.furtherAttempts.get('ModelServer');
+  }
+
   /** Queues a behavior for one request, at whichever worker that request arrives. */
   onNextRequest(behavior) {
     this.#nextBehaviors.push(behavior);

@@ -1,5 +1,6 @@
 import type { AllowUndefined } from '../util/allow-undefined.ts';
 import { ERROR_CODES, type ErrorCode } from './codes.ts';
+import { type Reason, recordedReasonOf, withReason } from './reasons.ts';
 
 /**
  * The symbol that identifies an `RpcError`. It is registered globally, so that `instanceof` works
@@ -40,6 +41,8 @@ export interface FailedAttempt {
   /** How long the attempt took, in milliseconds. */
   readonly ms: number;
   readonly code: ErrorCode;
+  /** Why this attempt was made. Absent from the first attempt of a call. */
+  readonly reason?: Reason;
 }
 
 /**
@@ -120,7 +123,7 @@ export function changedError(error: RpcError, changes: RpcErrorOptions & { reado
   });
   if (!errorCopy.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(errorCopy);
   if (isFromShutdown(error)) SHUTDOWN_ERRORS.add(errorCopy);
-  return errorCopy;
+  return withReason(errorCopy, recordedReasonOf(error));
 }
 
 /**

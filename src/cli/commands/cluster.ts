@@ -2,6 +2,7 @@ import { clearScreenDown, cursorTo } from 'node:readline';
 import { createInterface } from 'node:readline/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError } from 'commander';
+import { REASONS, type Reason } from '../../base/errors/reasons.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import {
   type AdminAction,
@@ -24,6 +25,7 @@ import { type CallRate, outgoingRatesBetween, ratesBetween } from '../../observa
 import { withGatewayFailures } from '../../observability/monitoring/model-servers.ts';
 import {
   ejectedWorkers,
+  ejectionReasons,
   type ServiceRate,
   serviceRates,
   servicesBetween,
@@ -177,7 +179,7 @@ function statCommand(): Command {
   const jsonShapeHelp =
     '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
     '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
-    '"avoided":[{"nodeId","by"}]}';
+    '"avoided":[{"nodeId","by","reasons"}]}';
   return operatorCommand<StatFlags>('stat', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
     let previousSample = await sampleCluster(client, options, flags.node);
     do {
@@ -228,7 +230,7 @@ interface ClusterSample {
 interface ClusterStatistics {
   readonly services: readonly ServiceRate[];
   readonly methods: readonly CallRate[];
-  readonly avoided: readonly { readonly nodeId: string; readonly by: readonly string[] }[];
+  readonly avoided: readonly AvoidedWorker[];
 }
 
 /**
@@ -278,8 +280,23 @@ function statisticsBetween(before: ClusterSample, { nodes, reports }: ClusterSam
     methods: reportPairs
       .flatMap(([first, last]) => ratesBetween(first, last, addGatewayFailures))
       .filter(({ method }) => method.includes(wanted)),
-    avoided: [...ejectedWorkers(servicesByNode)].map(([nodeId, by]) => ({ nodeId, by })),
+    avoided: avoidedWorkers(servicesByNode),
   };
+}
+
+interface AvoidedWorker {
+  readonly nodeId: string;
+  readonly by: readonly string[];
+  readonly reasons: readonly Reason[];
+}
+
+function avoidedWorkers(servicesByNode: Parameters<typeof ejectedWorkers>[0]): AvoidedWorker[] {
+  const reasons = ejectionReasons(servicesByNode);
+  return [...ejectedWorkers(servicesByNode)].map(([nodeId, by]) => ({
+    nodeId,
+    by,
+    reasons: reasons.get(nodeId) ?? [],
+  }));
 }
 
 function statText({ services, methods, avoided }: ClusterStatistics): string {
@@ -289,7 +306,10 @@ function statText({ services, methods, avoided }: ClusterStatistics): string {
     ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
     ...(methods.length === 0 ? [noCallsText] : tableLines(rateRows(methods), paintForOutput)),
     ...(avoided.length === 0 ? [] : ['']),
-    ...avoided.map(({ nodeId, by }) => paintForOutput(lineText(`${nodeId} is avoided by ${by.join(', ')}`), 'warning')),
+    ...avoided.flatMap(({ nodeId, by, reasons }) => [
+      paintForOutput(lineText(`${nodeId} is avoided by ${by.join(', ')}`), 'warning'),
+      ...reasons.map((reason) => `  ${reason}: ${REASONS[reason]}`),
+    ]),
   ].join('\n');
 }
 

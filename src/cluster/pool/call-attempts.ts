@@ -1,3 +1,4 @@
+import type { Reason } from '../../base/errors/reasons.ts';
 import { changedError, type FailedAttempt, isUnreadable, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AnySignal } from '../../base/util/abort.ts';
 import { waitFor } from '../../base/util/wait.ts';
@@ -5,6 +6,7 @@ import { signalOf } from '../../rpc/call-signal.ts';
 import { type CallOptions, isIdempotentCall, ON_ATTEMPT_FAILURE, resolveTimeoutMs } from '../../rpc/channel.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
 import { unknownMethod } from '../../rpc/engine/served-methods.ts';
+import { type AttemptCause, reportFurtherAttempt } from '../../rpc/further-attempts.ts';
 import type { AttemptCounts } from '../../rpc/meters/call-meter.ts';
 import { warnOfWrongCall } from '../../rpc/mistakes.ts';
 import type { Failure } from '../../rpc/retry/failure.ts';
@@ -125,11 +127,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   async run<TResult>(outcomeHandler: OutcomeHandler<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;
     try {
-      for (let attemptReason: keyof AttemptCounts = 'first', now = this.startedAt; ; now = this.#now()) {
+      for (let origin = this.#firstOrigin(), now = this.startedAt; ; now = this.#now()) {
         const worker = this.#workerSearch.findNow(now);
-        const attempt: Attempt = worker
-          ? this.#attemptAt(worker, attemptReason, now)
-          : await this.#waitForWorker(attemptReason);
+        const attempt: Attempt = worker ? this.#attemptAt(worker, origin, now) : await this.#waitForWorker(origin);
         try {
           outcome = this.race ? await this.race.run(attempt) : this.succeeded(attempt, await this.send(attempt));
         } catch (thrown) {
@@ -137,7 +137,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
         }
         if (outcome.kind === 'success') break;
         await this.#pauseBeforeRetry(outcome);
-        attemptReason = outcome.error.notTaken ? 'failover' : 'retry';
+        origin = { kind: outcome.error.notTaken ? 'failover' : 'retry', cause: causeOf(outcome) };
       }
     } catch (error) {
       this.#replayableRequests?.close();
@@ -196,14 +196,15 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return failure;
   }
 
-  hedgeOf({ worker }: Attempt, budget: RetryBudget): Attempt | undefined {
+  hedgeOf({ worker }: Attempt, budget: RetryBudget, reason: Reason): Attempt | undefined {
     const now = this.#now();
     // Some calls are never hedged: an upload is too costly to send twice just for being slow, and a
     // call with an address has no other worker to go to.
     if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0)
       return undefined;
     const otherWorker = this.#workerSearch.findNow(now, worker);
-    return otherWorker && budget.tryRetry(now) ? this.#attemptAt(otherWorker, 'hedge', now) : undefined;
+    const origin = { kind: 'hedge', cause: { reason, from: worker.label } } as const;
+    return otherWorker && budget.tryRetry(now) ? this.#attemptAt(otherWorker, origin, now) : undefined;
   }
 
   async replacementOf({ worker }: Attempt, signal: AbortSignal): Promise<Attempt | undefined> {
@@ -213,7 +214,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
       () => false,
     );
     if (this.#hasSecondRequest && (!(await this.#hasSecondRequest) || signal.aborted)) return undefined;
-    return this.#workerWait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
+    const origin = { kind: 'hedge', cause: { reason: 'worker_failed', from: worker.label } } as const;
+    return this.#workerWait.forReplacement(worker, (other, now) => this.#attemptAt(other, origin, now), signal);
   }
 
   /**
@@ -246,26 +248,44 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return this.#lazyWorkerWait;
   }
 
-  #waitForWorker(reason: keyof AttemptCounts): Promise<Attempt> {
+  /** The first attempt of a call has a cause if the call resumes a stream. */
+  #firstOrigin(): AttemptOrigin {
+    const { previousFailure } = this.policy;
+    return previousFailure === undefined ? NEW_CALL : { kind: 'first', cause: causeOf(previousFailure) };
+  }
+
+  #waitForWorker(origin: AttemptOrigin): Promise<Attempt> {
     if (this.waitPolicy?.() === 'nothing')
       throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
     this.#onWait?.();
-    return this.#workerWait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasAccepted);
+    return this.#workerWait.forWorker((worker, now) => this.#attemptAt(worker, origin, now), this.#wasAccepted);
   }
 
-  #attemptAt(worker: Worker, reason: keyof AttemptCounts, now: number): Attempt {
+  #attemptAt(worker: Worker, { kind, cause }: AttemptOrigin, now: number): Attempt {
     const { attempts, runtime } = this.route.context;
     this.attemptCount++;
     this.policy.attempted(now);
-    attempts[reason]++;
-    runtime.meter.attempts[reason]++;
-    return new Attempt(this, worker, now);
+    attempts[kind]++;
+    runtime.meter.attempts[kind]++;
+    if (cause !== undefined)
+      reportFurtherAttempt(runtime, {
+        ...cause,
+        method: this.route.method.name,
+        options: this.options,
+        to: worker.label,
+      });
+    return new Attempt(this, worker, { now, reason: cause?.reason });
   }
 
-  #recordFailure({ worker, startedAt, cancelled, hasLeftFailedWorker }: Attempt, failure: Failure): void {
+  #recordFailure({ worker, startedAt, cancelled, reason, hasLeftFailedWorker }: Attempt, failure: Failure): void {
     const { error } = failure;
     const now = this.#now();
-    const attemptSummary = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
+    const attemptSummary = {
+      worker: worker.label,
+      ms: Math.round(now - startedAt),
+      code: error.code,
+      ...(reason && { reason }),
+    };
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), attemptSummary];
     this.triedWorkers ??= new Set();
     this.triedWorkers.add(worker.nodeId);
@@ -346,6 +366,17 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   #now(): number {
     return this.route.context.runtime.clock.now();
   }
+}
+
+/** How an attempt is counted, and why it is made. Only the first attempt may lack a cause. */
+type AttemptOrigin =
+  | { readonly kind: 'first'; readonly cause: AttemptCause | undefined }
+  | { readonly kind: Exclude<keyof AttemptCounts, 'first'>; readonly cause: AttemptCause };
+
+const NEW_CALL: AttemptOrigin = { kind: 'first', cause: undefined };
+
+function causeOf({ reason, label, error }: Failure): AttemptCause {
+  return { reason, from: label, code: error.code };
 }
 
 /** The same cap as in gRPC (gRFC A6). More attempts would make an overload worse. */

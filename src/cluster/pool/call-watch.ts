@@ -64,7 +64,8 @@ export class CallWatch {
     this.#getEjectedWorkers = () =>
       listEjected(host.runtime.clock.now()).map(({ method, ejected }) => ({
         name: serviceOf(method),
-        avoided: ejected,
+        avoided: ejected.map(({ nodeId }) => nodeId),
+        avoidedFor: ejected.map(({ reason }) => reason ?? null),
       }));
     host.meters.serviceMeters.avoided.add(this.#getEjectedWorkers);
     host.meters.serviceMeters.callers.add(atWorkers);

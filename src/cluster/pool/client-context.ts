@@ -1,3 +1,4 @@
+import type { Reason } from '../../base/errors/reasons.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { AttemptCounts, CallMeter } from '../../rpc/meters/call-meter.ts';
 import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
@@ -91,6 +92,8 @@ export type WaitPolicy = 'worker' | 'slot' | 'nothing';
 /** The worker that was chosen for one attempt, as passed to {@link ClusterCall.open}. */
 export interface WorkerTarget {
   readonly worker: Worker;
+  /** Why this attempt is made. Undefined for the first attempt of a call. */
+  readonly reason: Reason | undefined;
   /** Starts a streaming call at this worker. */
   stream<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,

@@ -1,4 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
+import type { Reason } from '../../base/errors/reasons.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Failure } from '../../rpc/retry/failure.ts';
 import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
@@ -21,7 +22,7 @@ export interface RacedCall<T> {
   succeeded(attempt: Attempt, response: T): Success<T>;
   failed(attempt: Attempt, thrown: unknown): Failure;
   /** Creates a parallel attempt at another worker, if one is free and the budget allows it. */
-  hedgeOf(attempt: Attempt, budget: RetryBudget): Attempt | undefined;
+  hedgeOf(attempt: Attempt, budget: RetryBudget, reason: Reason): Attempt | undefined;
   /**
    * Waits for a free slot at any worker and creates an attempt there, unless the signal aborts
    * first.
@@ -73,11 +74,11 @@ export class HedgeRace<T> {
   }
 
   /** Starts a second attempt at another worker, because `attempt` is slow. */
-  hedge(attempt: Attempt, budget: RetryBudget): void {
+  hedge(attempt: Attempt, budget: RetryBudget, reason: Reason): void {
     if (!this.#isOnlyAttempt(attempt)) return;
     try {
       this.#asyncScope.runInAsyncScope(() => {
-        const hedgeAttempt = this.#call.hedgeOf(attempt, budget);
+        const hedgeAttempt = this.#call.hedgeOf(attempt, budget, reason);
         if (hedgeAttempt) this.#startAttempt(hedgeAttempt);
       });
     } catch (thrown) {

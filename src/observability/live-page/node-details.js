@@ -52,7 +52,8 @@ function detailsContent(node, flows, link) {
   const outgoingFlows = flows.filter(({ from }) => from === nodeId);
   return html`
     <p class="state ${stateOf(node)}">${stateText(node)}</p>
-    ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}, because it failed, delayed or refused calls.</p>` : nothing}
+    ${node.avoidedBy > 0 ? html`<p>Avoided by ${node.avoidedBy} ${node.avoidedBy === 1 ? 'caller' : 'callers'}${node.avoidedFor.length > 0 ? '' : ', because it failed, delayed or refused calls'}.</p>` : nothing}
+    ${node.avoidedFor.map(({ reason, sentence }) => html`<p><code>${reason}</code>: ${sentence}</p>`)}
     ${stateOf(node) === 'affected' ? html`<p>It passes on the failures of nodes that it calls.</p>` : nothing}
     <p class="tags">${Object.entries(tags).map(([key, value]) => html`<span>${key}=${value}</span>`)}</p>
     ${servedText(node) ? html`<p class="serves">Serves ${servedText(node)}</p>` : nothing}

@@ -32,8 +32,19 @@ export function stateText(node) {
   const state = stateOf(node);
   if (state === 'silent') return 'no answer';
   if (state === 'failing' || state === 'affected') return state;
+  if (state === 'sick' && workerProblemOf(node) === 'avoided') return avoidedText(node);
   if (state === 'sick') return [workerProblemOf(node), node.modelServer?.reason].filter(Boolean).join(': ');
   return state === 'alive' || node.seenMsAgo === undefined ? state : `${state} ${agoText(node.seenMsAgo)}`;
+}
+
+/**
+ * Returns the word "avoided" with the callers' reasons, as in `avoided: calls slow`.
+ *
+ * @param {NodeOverview} node
+ */
+function avoidedText({ avoidedFor }) {
+  const reasons = avoidedFor.map(({ reason }) => reason.replaceAll('_', ' ')).join(', ');
+  return reasons === '' ? 'avoided' : `avoided: ${reasons}`;
 }
 
 /**

@@ -1,3 +1,4 @@
+import { REASONS, type Reason } from '../../base/errors/reasons.ts';
 import {
   anyMethodOf,
   type CallReport,
@@ -26,6 +27,7 @@ import {
 import { labelsOf, withGatewayFailures, withoutReplacedSidecars } from './model-servers.ts';
 import {
   ejectedWorkers,
+  ejectionReasons,
   type NodeService,
   type ServiceRate,
   serviceRates,
@@ -112,6 +114,8 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
    * the cluster can eject a worker too. That ejection counts under the node that serves the client.
    */
   readonly avoidedBy: number;
+  /** Why those nodes avoid the worker. A node up to version 0.7.0 reports no reason. */
+  readonly avoidedFor: readonly { readonly reason: Reason; readonly sentence: string }[];
   /** The node's outgoing calls. Set only if the node serves no calls, like an HTTP gateway. */
   readonly sent?: Pick<Rate, 'callsPerSecond' | 'inFlight'>;
   readonly methods: readonly MethodRate[];
@@ -200,6 +204,7 @@ export function overviewOf(
   );
   const rates = serviceRates(services);
   const ejections = ejectedWorkers(services);
+  const reasons = ejectionReasons(services);
   const labels = labelsOf(shownNodes);
   const groups = groupsOf(shownNodes);
   const responsiveActivities = [...activities]
@@ -210,6 +215,7 @@ export function overviewOf(
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
     ...utilizationOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
     avoidedBy: ejections.get(node.nodeId)?.length ?? 0,
+    avoidedFor: (reasons.get(node.nodeId) ?? []).map((reason) => ({ reason, sentence: REASONS[reason] })),
     label: labels.get(node.nodeId) ?? node.nodeId,
     group: groups.get(node.nodeId) ?? DEFAULT_ROLE_NAME,
     ownFaultShare: ownFaults.get(node.nodeId) ?? 0,
@@ -285,7 +291,7 @@ function nodeOverview(
   node: NodeStatus,
   isSilent: boolean,
   activity: NodeActivity | undefined,
-): Omit<NodeOverview, keyof Utilization | 'label' | 'avoidedBy' | 'group' | 'ownFaultShare'> {
+): Omit<NodeOverview, keyof Utilization | 'label' | 'avoidedBy' | 'avoidedFor' | 'group' | 'ownFaultShare'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const servedCalls = isSilent ? [] : (activity?.served ?? []);
   const processField = isSilent || !activity?.process.pid ? {} : { process: activity.process };

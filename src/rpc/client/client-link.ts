@@ -4,7 +4,10 @@ import type { AnySignal } from '../../base/util/abort.ts';
 import { type Linked, LinkedList } from '../../base/util/lists.ts';
 import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../call-signal.ts';
+import { ON_RESEND } from '../channel.ts';
 import type { ClientCalls } from '../engine/client-calls.ts';
+import { reasonOfError, reportFurtherAttempt } from '../further-attempts.ts';
+import { isInternal } from '../observed-calls.ts';
 import type { Runtime } from '../runtime.ts';
 import { settleQuietly } from '../streams/iteration.ts';
 import type { HelloMethod } from '../wire/hello.ts';
@@ -74,6 +77,16 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    */
   get repeatsLostCalls(): boolean {
     return this.#settings.whenDisconnected === 'wait';
+  }
+
+  reportResend({ method, options, isPooled }: OutgoingCall, error: RpcError): void {
+    // A pool reports its own attempts, and the library's own calls mean nothing to a user.
+    if (isPooled || isInternal(method)) return;
+    const { address } = this;
+    const reason = reasonOfError(error);
+    options[ON_RESEND]?.(reason);
+    const attempt = { method: method.name, options, reason, from: address, to: address, code: error.code };
+    reportFurtherAttempt(this.runtime, attempt);
   }
 
   get isWaiting(): boolean {

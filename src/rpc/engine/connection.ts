@@ -1,3 +1,4 @@
+import { withReason } from '../../base/errors/reasons.ts';
 import type { RpcError } from '../../base/errors/rpc-error.ts';
 import { isError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
@@ -515,7 +516,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #endConnection(info: CloseInfo): void {
     if (this.closed) return;
     const error = closeError(info, { isOpen: this.hello !== undefined, address: this.transport.peer.address });
-    this.closed = error;
+    this.closed = withReason(error, 'connection_lost');
     this.liveness.stop();
     for (const lane of this.lanes) lane.stop();
     this.sending.clear();

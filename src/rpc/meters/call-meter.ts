@@ -1,4 +1,5 @@
 import { ERROR_CODES, type ErrorCode } from '../../base/errors/codes.ts';
+import type { Reason } from '../../base/errors/reasons.ts';
 import { KEY_HASH_KEY, KEY_MOVED_KEY, type RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 import type { Connection } from '../../base/interfaces/transport.ts';
@@ -333,6 +334,14 @@ export class ClientMeter extends CallMeter {
   readonly attempts: AttemptCounts = { first: 0, failover: 0, retry: 0, hedge: 0 };
   /** The cluster clients that are not closed. */
   readonly clusterClients: Set<{ stats(): { readonly ejectedWorkers: readonly string[] } }> = new Set();
+  /** The number of attempts after the first of a call, by service and then by reason. */
+  readonly furtherAttempts: Map<string, Map<Reason, number>> = new Map();
+
+  recordFurtherAttempt(method: string, reason: Reason): void {
+    const service = method.slice(0, Math.max(0, method.lastIndexOf('.')));
+    const counts = entryOf(this.furtherAttempts, service, () => new Map<Reason, number>());
+    counts.set(reason, (counts.get(reason) ?? 0) + 1);
+  }
 }
 
 /**

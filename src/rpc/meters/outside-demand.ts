@@ -1,3 +1,4 @@
+import { isReason, type Reason } from '../../base/errors/reasons.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 
 /** The number of calls of one service that callers have waiting for a worker or running at one. */
@@ -8,6 +9,18 @@ export interface Demand {
   readonly longestWaitMs: number;
   /** The node ids of the workers that the callers have ejected. Absent if there are none. */
   readonly avoided?: readonly string[];
+  readonly avoidedFor?: AvoidedFor;
+}
+
+/**
+ * The reason for each entry of a list `avoided`, at the same index. A caller or node up to version
+ * 0.7.0 reports no reasons, so the list can be absent, and an entry can be null.
+ */
+export type AvoidedFor = readonly (Reason | null)[];
+
+/** Reads the reasons that a peer reports. A reason of a later version counts as unknown. */
+export function readAvoidedFor(json: unknown, avoidedCount: number): AvoidedFor {
+  return (Array.isArray(json) ? json.slice(0, avoidedCount) : []).map((reason) => (isReason(reason) ? reason : null));
 }
 
 /**
@@ -61,13 +74,18 @@ export class OutsideDemand {
 /** Returns the combined demand of two reports for the same service. */
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
-  const avoidedWorkers = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_EJECTED_WORKERS);
+  const reasonsByWorker = new Map<string, Reason | null>();
+  for (const { avoided = [], avoidedFor } of [a, b])
+    for (const [index, nodeId] of avoided.entries())
+      reasonsByWorker.set(nodeId, reasonsByWorker.get(nodeId) ?? avoidedFor?.[index] ?? null);
+  const avoided = [...reasonsByWorker.keys()].slice(0, MAX_EJECTED_WORKERS);
+  const avoidedFor = [...reasonsByWorker.values()].slice(0, MAX_EJECTED_WORKERS);
   return {
     name: a.name,
     waiting: a.waiting + b.waiting,
     running: a.running + b.running,
     longestWaitMs,
-    ...(avoidedWorkers.length > 0 && { avoided: avoidedWorkers }),
+    ...(avoided.length > 0 && { avoided, avoidedFor }),
   };
 }
 

@@ -113,7 +113,7 @@ export interface CallsAtWorker {
 }
 
 /** The workers that one caller has ejected for a method of the named service. */
-export type EjectedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
+export type EjectedWorkers = Required<Pick<Demand, 'name' | 'avoided' | 'avoidedFor'>>;
 
 /** Statistics on the waiting calls and the streams of one service, or of one model at a gateway. */
 export class ServiceMeter {

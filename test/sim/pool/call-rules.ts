@@ -1,4 +1,5 @@
 // The rules for one call, checked on the finished history.
+import { isReason } from '../../../src/base/errors/reasons.ts';
 import { RpcError } from '../../../src/index.ts';
 import { checkOutcomes } from './address-rules.ts';
 import { canResend, dueAt, isBriefFreeze, mayFail } from './excuses.ts';
@@ -12,6 +13,7 @@ export function checkCall(history: History, call: Call): void {
     checkAttempts(history, part);
   }
   checkSignals(history, call);
+  checkReasons(history, call);
   if (call.process.isDead) return;
   if (call.endedAt === NEVER) return history.violate('settles', 'never ended', call);
   if (call.openSources > 0) history.violate('sourceClosed', 'its stream of requests is still open', call);
@@ -35,6 +37,22 @@ function partsOf(call: Call): Call[] {
     runs: runs.filter(({ process }) => process.name === nodeId),
     ...parts.find((part) => part.nodeId === nodeId),
   }));
+}
+
+/** troubleshooting.md: each further attempt is logged with its reason and its worker. */
+function checkReasons(history: History, call: Call): void {
+  const unused = call.furtherAttempts.filter(({ reason }) => isReason(reason)).map(({ to }) => to);
+  const unexplained = call.runs.filter(({ process }) => {
+    const index = unused.indexOf(process.name);
+    if (index >= 0) unused.splice(index, 1);
+    return index < 0;
+  });
+  // Each worker of a broadcast gets a first attempt, and each run at a front makes a call of its own.
+  const isToAll = call.broadcasts || call.kind === 'all';
+  const firstAttempts = isToAll
+    ? new Set(call.runs.map(({ process }) => (call.kind === 'all' ? process : process.name))).size
+    : 1 + call.runs.filter(({ process }) => process.plan.tier === 'front').length;
+  if (unexplained.length > firstAttempts) history.violate('hasReason', whereItRan(call), call);
 }
 
 function checkRuns(history: History, call: Call): void {

@@ -2,7 +2,15 @@ import { Readable } from 'node:stream';
 import { ReadableStream } from 'node:stream/web';
 import type { WorkerOutcome } from '../../../src/cluster.ts';
 import { RpcError } from '../../../src/index.ts';
-import { checkLength, checkMessage, createItem, createMessage, invoke, type Message } from './contract.ts';
+import {
+  checkLength,
+  checkMessage,
+  createItem,
+  createMessage,
+  invoke,
+  type Message,
+  traceparentOf,
+} from './contract.ts';
 import { type Call, type History, NEVER, type Part, type Process } from './history.ts';
 import { AMPLE_MS, type PlannedCall, streamsRequests, streamsResponses, timeoutOf, withoutUndefined } from './plan.ts';
 
@@ -12,6 +20,7 @@ export function beginCall(history: History, process: Process, planned: PlannedCa
     ...planned,
     process,
     runs: [],
+    furtherAttempts: [],
     frontErrors: [],
     controller: new AbortController(),
     endedAt: NEVER,
@@ -49,7 +58,7 @@ async function makeCall(history: History, call: Call): Promise<void> {
     itemTimeoutMs,
     timeoutMs: timeoutOf(call) ?? (streamsResponses(call) ? undefined : AMPLE_MS),
     signal: call.cancelMs === undefined ? undefined : call.controller.signal,
-    metadata: hasRequest ? undefined : { id: String(id) },
+    metadata: { traceparent: traceparentOf(id), ...(!hasRequest && { id: String(id) }) },
     onResponseMetadata: call.hasMetadata ? () => undefined : undefined,
   });
   if (kind === 'all') {

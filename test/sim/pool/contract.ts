@@ -92,6 +92,11 @@ async function* copy<T>(items: AsyncIterable<T>): AsyncGenerator<T> {
   for await (const item of items) yield item;
 }
 
+/** A call's trace id is one more than its id, so that a log line leads to the call. */
+export function traceparentOf(id: number): string {
+  return `00-${String(id + 1).padStart(32, '0')}-${'1'.repeat(16)}-00`;
+}
+
 export function createMessage(id: number, index: number, bytes = 4): Message {
   return { id, index, padding: Buffer.alloc(bytes, id * 7 + index) };
 }

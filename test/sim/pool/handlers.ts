@@ -10,6 +10,7 @@ import {
   implement,
   invoke,
   type Message,
+  traceparentOf,
 } from './contract.ts';
 import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
 import { AMPLE_MS, streamsResponses } from './plan.ts';
@@ -85,7 +86,8 @@ export class PlannedHandlers {
   }
 
   #passOn<Result>({ run: { call }, request, items, context }: Job): Result {
-    const options = { ...context.callOptions({ metadata: { id: String(call.id) } }), idempotent: call.idempotent };
+    const metadata = { id: String(call.id), traceparent: traceparentOf(call.id) };
+    const options = { ...context.callOptions({ metadata }), idempotent: call.idempotent };
     return invoke(this.#process, call, [request, items, options]);
   }
 

@@ -145,6 +145,8 @@ export class Process {
 export interface Call extends PlannedCall {
   readonly process: Process;
   readonly runs: Run[];
+  /** The further attempts that its caller and the fronts have logged for it. */
+  readonly furtherAttempts: { readonly reason: string; readonly to: string }[];
   /** How the calls have failed that fronts made for it. */
   readonly frontErrors: RpcError[];
   readonly controller: AbortController;
@@ -206,6 +208,7 @@ export type Rule =
   | 'truncatedUpload'
   | 'truncatedStream'
   | 'boundedRuns'
+  | 'hasReason'
   | 'maxAttempts'
   | 'losesNothing'
   | 'callerFinishes'

@@ -14,6 +14,8 @@ interface SeedResult {
   readonly calls: number;
   readonly succeeded: number;
   readonly faults: number;
+  /** The reason of each further attempt. */
+  readonly reasons: readonly string[];
   readonly violations: readonly (readonly [Rule, string])[];
   readonly trace: readonly string[];
 }
@@ -33,6 +35,7 @@ else await runAll();
 
 async function runAll(): Promise<void> {
   const total = { seeds: 0, failed: 0, calls: 0, succeeded: 0, faults: 0 };
+  const reasonCounts = new Map<string, number>();
   function take(result: SeedResult): void {
     const { seed, violations, trace } = result;
     for (const line of trace) console.log(line);
@@ -41,12 +44,15 @@ async function runAll(): Promise<void> {
       console.log(`  replay: ${replayCommand(seed)} --trace\n  shrink: ${replayCommand(seed)} --shrink ${rule}`);
     }
     for (const count of ['calls', 'succeeded', 'faults'] as const) total[count] += result[count];
+    for (const reason of result.reasons) reasonCounts.set(reason, (reasonCounts.get(reason) ?? 0) + 1);
     if (violations.length > 0) total.failed++;
     if (++total.seeds % 50 === 0) console.log(`${total.seeds} of ${seeds} seeds, ${total.failed} failed`);
   }
   if (jobs === 1) await runHere(1, take);
   else await Promise.all(Array.from({ length: jobs }, (_, index) => runInProcess(index + 1, take)));
   console.log(`${total.calls} calls, of which ${total.succeeded} succeeded, and ${total.faults} hard faults`);
+  const reasons = [...reasonCounts].sort(([, a], [, b]) => b - a).map(([reason, count]) => `${count} ${reason}`);
+  console.log(`further attempts: ${reasons.join(', ') || 'none'}`);
   console.log(`seeds ${firstSeed} to ${firstSeed + seeds - 1}: ${total.failed} failed`);
   if (total.failed > 0) process.exitCode = 1;
 }
@@ -64,6 +70,7 @@ async function runHere(job: number, take: (result: SeedResult) => void): Promise
       calls: calls.length,
       succeeded,
       faults: history.faults.length,
+      reasons: calls.flatMap(({ furtherAttempts }) => furtherAttempts.map(({ reason }) => reason)),
       violations: [...history.violations],
       trace,
     });

@@ -207,7 +207,12 @@ export class World {
   #commonOptions({ name, machine }: Process) {
     // Fields are left out, because they can hold stack traces and the ids of random keys.
     const log = (message: string): void => this.history.trace(`  ${name} logs: ${message}`);
-    const logger = { level: 'info', debug: () => undefined, info: log, warn: log, error: log };
+    const debug = (message, { trace_id, reason, to } = {}) => {
+      if (message !== 'a call gets a further attempt') return;
+      this.history.trace(`  ${name} sends call ${trace_id - 1} to ${to}: ${reason}`);
+      this.history.calls.get(trace_id - 1)?.furtherAttempts.push({ reason, to });
+    };
+    const logger = { level: 'info', debug, info: log, warn: log, error: log };
     const beginsCluster = this.history.processes.length === 1;
     const seeds = beginsCluster ? [] : this.#seeds.filter((seed) => seed !== name).map((seed) => `${seed}:4001`);
     return { runtime: { ...machine.runtime, logger }, seeds };

@@ -82,6 +82,7 @@ const refusal = new RpcError('UNAVAILABLE', 'refused', { notTaken: true });
 
 const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typeof cleanRun>>) => unknown> = {
   atMostOnce: ({ judge, run }) => judge({ runs: [run, run] }),
+  hasReason: ({ judge, run }) => judge({ idempotent: true, runs: [{ ...run, hasFailed: true }, run] }),
   notTaken: ({ judge }) => judge({ error: refusal }),
   order: ({ history }) => checkMessage(history, createMessage(0, 1), createMessage(0, 2)),
   truncatedUpload: ({ history, call }) => checkLength(history, call, { side: 'request', items: 0 }),
@@ -269,7 +270,7 @@ describe('the rules of the pool', () => {
   it('report a plain broadcast that runs twice at one worker', async () => {
     const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }]);
     checkCall(history, { ...call, runs: [...call.runs, call.runs[0]!] });
-    assert.deepEqual(broken(), ['atMostOnce']);
+    assert.deepEqual(broken(), ['atMostOnce', 'hasReason']);
   });
 
   it('report a broadcast with two outcomes of one worker', async () => {

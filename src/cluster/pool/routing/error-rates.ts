@@ -43,16 +43,23 @@ export class ErrorRates {
 
   /**
    * Calls `pick` to choose among the candidates, after removing the workers with a high error rate
-   * that have already had their one call in this round.
+   * that have already had their one call in this round. `onThrottled` is called when such a worker
+   * gets that call.
    */
-  choose<T extends Candidate>(candidates: readonly T[], pick: (candidates: readonly T[]) => T): T {
-    const maxErrorRate =
-      ERROR_RATE_MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#errorRateOf(nodeId)), 1);
+  choose<T extends Candidate>(
+    candidates: readonly T[],
+    pick: (candidates: readonly T[]) => T,
+    onThrottled?: (nodeId: string, rates: { errorRate: number; lowestErrorRate: number }) => void,
+  ): T {
+    const lowestErrorRate = candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#errorRateOf(nodeId)), 1);
+    const maxErrorRate = ERROR_RATE_MARGIN + lowestErrorRate;
     const chosenWorker = pick(
       candidates.filter(({ nodeId }) => this.#errorRateOf(nodeId) <= maxErrorRate || !this.#trySkip(nodeId)),
     );
-    if (this.#errorRateOf(chosenWorker.nodeId) > maxErrorRate)
-      this.#skipsLeft.set(chosenWorker.nodeId, candidates.length - 1);
+    const errorRate = this.#errorRateOf(chosenWorker.nodeId);
+    if (errorRate <= maxErrorRate) return chosenWorker;
+    this.#skipsLeft.set(chosenWorker.nodeId, candidates.length - 1);
+    onThrottled?.(chosenWorker.nodeId, { errorRate, lowestErrorRate });
     return chosenWorker;
   }
 

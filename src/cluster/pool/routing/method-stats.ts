@@ -1,8 +1,9 @@
+import type { Reason } from '../../../base/errors/reasons.ts';
 import { keepRecent } from '../../../base/util/lists.ts';
 import { CallTimes } from './call-times.ts';
 import type { WorkerGroup } from './candidates.ts';
 import { ErrorRates } from './error-rates.ts';
-import { type FailedCall, listSets, type NodeIds, type WorkerHealth } from './worker-health.ts';
+import { type FailedCall, listSets, type NodeIds, type Pause, type WorkerHealth } from './worker-health.ts';
 
 /**
  * What a client has learned about one method from its calls: the usual latency, which workers lack
@@ -88,8 +89,10 @@ export class MethodStats {
    * Returns the workers that operators see as ejected for this method. See
    * {@link WorkerHealth.ejectedOrHalfOpen}.
    */
-  ejectedOrHalfOpen(now: number): readonly string[] {
-    return [...this.#sharedHealth.health.ejectedOrHalfOpen(now), ...this.#methodHealth.ejectedOrHalfOpen(now)];
+  ejectedOrHalfOpen(now: number): readonly EjectedWorker[] {
+    return [this.#sharedHealth.health, this.#methodHealth].flatMap((health) =>
+      health.ejectedOrHalfOpen(now).map((nodeId) => ({ nodeId, reason: health.reasonFor(nodeId, now) })),
+    );
   }
 
   /**
@@ -188,16 +191,16 @@ export class MethodStats {
     this.#methodHealth.endedInconclusively(nodeId, now);
   }
 
-  /** Records that the worker has asked not to get calls of this method before `until`. */
-  pauseUntil(nodeId: string, until: number): void {
-    this.#methodHealth.pauseUntil(nodeId, until);
+  /** Records that the worker has asked not to get calls of this method for a while. */
+  pause(nodeId: string, pause: Pause, now: number): void {
+    this.#methodHealth.pause(nodeId, pause, now);
   }
 
   /**
    * Discards everything known about a worker, because it is gone, has restarted or has recovered.
    */
-  forget(nodeId: string): void {
-    this.#methodHealth.forget(nodeId);
+  forget(nodeId: string, now: number): void {
+    this.#methodHealth.forget(nodeId, now);
     this.errorRates.forget(nodeId);
     this.newerWorkers.delete(nodeId);
     this.#slowWorkers.delete(nodeId);
@@ -342,7 +345,7 @@ export class MethodStatsTable {
   }
 
   /** Returns the workers that operators see as ejected, for each method that has any. */
-  ejectedOrHalfOpen(now: number): readonly { readonly method: string; readonly ejected: readonly string[] }[] {
+  ejectedOrHalfOpen(now: number): readonly { readonly method: string; readonly ejected: readonly EjectedWorker[] }[] {
     return [...this.#statsByMethod.values()]
       .flatMap((byName) => [...byName].map(([method, stats]) => ({ method, ejected: stats.ejectedOrHalfOpen(now) })))
       .filter(({ ejected }) => ejected.length > 0);
@@ -361,16 +364,22 @@ export class MethodStatsTable {
    * Discards a worker's failures for all methods, because it is gone, has restarted or has
    * recovered.
    */
-  forget(nodeId: string): void {
-    this.#sharedHealth.health.forget(nodeId);
+  forget(nodeId: string, now: number): void {
+    this.#sharedHealth.health.forget(nodeId, now);
     this.#sharedHealth.lastFailedMethod.delete(nodeId);
-    for (const stats of this.#allStats) stats.forget(nodeId);
+    for (const stats of this.#allStats) stats.forget(nodeId, now);
   }
 
   /** Forgets which methods a worker lacked. Called when the worker announces different services. */
   forgetMissing(nodeId: string): void {
     for (const stats of this.#allStats) stats.forgetMissing(nodeId);
   }
+}
+
+/** A worker that operators see as ejected. */
+export interface EjectedWorker {
+  readonly nodeId: string;
+  readonly reason: Reason | undefined;
 }
 
 /** The circuit breaker that all methods share. */

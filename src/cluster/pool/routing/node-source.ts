@@ -47,12 +47,12 @@ export interface NodeSource {
   followLoads?(balancer: LoadBalancer): () => void;
   /**
    * Provides random numbers for the built-in strategies, the clock for `worker.report`, and a
-   * logger for filters that throw. @internal
+   * logger for ejections and for filters that throw. @internal
    */
   readonly runtime?: {
     readonly random: Random;
     readonly clock?: Pick<Clock, 'now'>;
-    readonly logger?: Pick<Logger, 'warn'>;
+    readonly logger?: Pick<Logger, 'info' | 'warn'>;
   };
 }
 

@@ -1,3 +1,13 @@
+import type { Reason } from '../../../base/errors/reasons.ts';
+import {
+  continued,
+  type Ejection,
+  type EjectionEnd,
+  type EjectionListener,
+  type OpenEjection,
+  roundFigures,
+} from './ejections.ts';
+
 /**
  * Outlier detection with a circuit breaker for each worker. A moving average of call outcomes shows
  * which workers to eject, long before the cluster's failure detector notices a problem.
@@ -33,6 +43,7 @@ export class WorkerHealth {
   /** The set of all workers, used as the peers for a failed call that does not specify any. */
   readonly #allWorkers: NodeIds;
   readonly #isEjectionEnabled: boolean;
+  readonly #listener: EjectionListener | undefined;
   #ejectedWorkers: ReadonlySet<string> = NO_WORKERS;
   /** The time at which the cached set of ejected workers has to be computed again. */
   #nextChangeAt = Number.POSITIVE_INFINITY;
@@ -41,7 +52,7 @@ export class WorkerHealth {
   /** When an ejected worker was last trusted again. */
   #lastRecoveryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(workerCount: () => number, { ejects = true }: { readonly ejects?: boolean } = {}) {
+  constructor(workerCount: () => number, { ejects = true, listener }: WorkerHealthOptions = {}) {
     this.#allWorkers = {
       get size() {
         return workerCount();
@@ -49,6 +60,7 @@ export class WorkerHealth {
       has: () => true,
     };
     this.#isEjectionEnabled = ejects;
+    this.#listener = listener;
   }
 
   /**
@@ -86,7 +98,15 @@ export class WorkerHealth {
   /** Whether the worker is ejected or half-open while its peers are healthy. */
   isOutlier(nodeId: string, now: number): boolean {
     const record = this.#recordIfAny(nodeId);
-    return record !== undefined && record.ejectionMs > 0 && !this.#arePeersFailing(record.peers, now);
+    if (record === undefined || record.ejectionMs === 0 || this.#arePeersFailing(record.peers, now)) return false;
+    this.#announce(nodeId, record.ejection);
+    return true;
+  }
+
+  /** Returns why a worker that {@link ejectedOrHalfOpen} lists is avoided. */
+  reasonFor(nodeId: string, now: number): Reason | undefined {
+    const record = this.#recordIfAny(nodeId);
+    return (this.isOutlier(nodeId, now) ? record?.ejection : record?.pause)?.reason;
   }
 
   /**
@@ -139,7 +159,7 @@ export class WorkerHealth {
     // recovered.
     else if (startedAt < record.ejectedAt) return;
     else {
-      record.trust(now);
+      this.#trust(nodeId, record, now);
       this.#lastRecoveryAt = now;
     }
     this.#nextChangeAt = now;
@@ -150,7 +170,8 @@ export class WorkerHealth {
    * successfully.
    */
   restoreTrust(nodeId: string, now: number): void {
-    this.#recordIfAny(nodeId)?.trust(now);
+    const record = this.#recordIfAny(nodeId);
+    if (record !== undefined) this.#trust(nodeId, record, now);
     this.#nextChangeAt = now;
   }
 
@@ -175,6 +196,8 @@ export class WorkerHealth {
       record.probingUntil = Number.NEGATIVE_INFINITY;
       if (!this.#arePeersFailing(record.peers, now)) record.eject(call, now);
     }
+    // This check announces a new ejection before the further attempts that it causes.
+    this.isOutlier(nodeId, now);
   }
 
   /**
@@ -201,15 +224,46 @@ export class WorkerHealth {
     this.#nextChangeAt = now;
   }
 
-  /** Records that the worker has asked not to get calls before `until`. */
-  pauseUntil(nodeId: string, until: number): void {
-    this.#recordOf(nodeId).pausedUntil = until;
+  /** Records that the worker has asked not to get calls for a while. */
+  pause(nodeId: string, { method, reason, pauseMs }: Pause, now: number): void {
+    const record = this.#recordOf(nodeId);
+    record.pausedUntil = now + pauseMs;
+    record.pause = continued(record.pause, { method, reason, figures: roundFigures({ pauseMs }) }, now);
+    this.#announce(nodeId, record.pause);
     this.#nextChangeAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Discards the record of a worker that is gone, has restarted or has recovered. */
-  forget(nodeId: string): void {
-    if (this.#healthRecords.delete(nodeId)) this.#nextChangeAt = Number.NEGATIVE_INFINITY;
+  forget(nodeId: string, now: number): void {
+    const record = this.#healthRecords.get(nodeId);
+    if (record === undefined) return;
+    this.#healthRecords.delete(nodeId);
+    this.#nextChangeAt = Number.NEGATIVE_INFINITY;
+    this.#announceEnd(nodeId, record.ejection, { endedBy: 'membership', at: now });
+    this.#announceEnd(nodeId, record.pause, { endedBy: 'membership', at: now });
+  }
+
+  #trust(nodeId: string, record: HealthRecord, now: number): void {
+    const { ejection } = record;
+    record.trust(now);
+    this.#announceEnd(nodeId, ejection, { endedBy: 'success', at: now });
+  }
+
+  /**
+   * Tells the listener of an ejection that is in effect, until the listener has accepted the news.
+   * An ejection is not in effect while the worker's peers are failing too.
+   */
+  #announce(nodeId: string, ejection: OpenEjection | undefined): void {
+    if (ejection?.isAnnounced === false) ejection.isAnnounced = this.#listener?.onEjected(nodeId, ejection) ?? true;
+  }
+
+  #announceEnd(
+    nodeId: string,
+    ejection: OpenEjection | undefined,
+    { endedBy, at }: Pick<EjectionEnd, 'endedBy'> & { readonly at: number },
+  ): void {
+    if (ejection?.isAnnounced)
+      this.#listener?.onEjectionEnded(nodeId, ejection, { endedBy, durationMs: Math.round(at - ejection.since) });
   }
 
   #updateEjections(now: number): void {
@@ -222,15 +276,23 @@ export class WorkerHealth {
     const ejectedWorkers = new Set<string>();
     this.#nextChangeAt = Number.POSITIVE_INFINITY;
     for (const [nodeId, record] of this.#healthRecords) {
-      if (now >= record.trustedAt) record.trust(now);
+      if (now >= record.trustedAt) this.#trust(nodeId, record, now);
+      if (now >= record.pausedUntil) this.#endPause(nodeId, record);
       const { pausedUntil, ejectedUntil, ejectionMs, probingUntil, trustedAt } = record;
       for (const changeAt of [pausedUntil, ejectedUntil, probingUntil, trustedAt])
         if (changeAt > now) this.#nextChangeAt = Math.min(this.#nextChangeAt, changeAt);
-      const isEjected = ejectionMs > 0 && (ejectedUntil > now || probingUntil > now);
-      if (pausedUntil > now || (isEjected && !arePeersFailing(record.peers))) ejectedWorkers.add(nodeId);
+      const isEjected = ejectionMs > 0 && (ejectedUntil > now || probingUntil > now) && !arePeersFailing(record.peers);
+      if (isEjected) this.#announce(nodeId, record.ejection);
+      if (pausedUntil > now || isEjected) ejectedWorkers.add(nodeId);
       else if (record.isForgettable(now)) this.#healthRecords.delete(nodeId);
     }
     this.#ejectedWorkers = ejectedWorkers.size === 0 ? NO_WORKERS : ejectedWorkers;
+  }
+
+  #endPause(nodeId: string, record: HealthRecord): void {
+    const { pause, pausedUntil } = record;
+    record.pause = undefined;
+    this.#announceEnd(nodeId, pause, { endedBy: 'time', at: pausedUntil });
   }
 
   /**
@@ -281,8 +343,18 @@ export class WorkerHealth {
   }
 }
 
-/** A call that failed because of its worker. */
-export interface FailedCall {
+interface WorkerHealthOptions {
+  readonly ejects?: boolean;
+  readonly listener?: EjectionListener;
+}
+
+/** A worker's request not to get calls for a while. */
+export interface Pause extends Pick<Ejection, 'method' | 'reason'> {
+  readonly pauseMs: number;
+}
+
+/** A call that failed because of its worker, with what users are told if it causes an ejection. */
+export interface FailedCall extends Ejection {
   readonly startedAt: number;
   /**
    * If the call failed by being too slow, the age in milliseconds at which it counted as too slow.
@@ -323,6 +395,9 @@ class HealthRecord {
   failureShare = 0;
   /** Whether the worker's last failure was a slow call rather than an error. */
   wasLate = false;
+  /** Set from an ejection until the worker is trusted again. */
+  ejection: OpenEjection | undefined;
+  pause: OpenEjection | undefined;
   pausedUntil = Number.NEGATIVE_INFINITY;
   ejectedAt = Number.NEGATIVE_INFINITY;
   ejectedUntil = Number.NEGATIVE_INFINITY;
@@ -355,7 +430,7 @@ class HealthRecord {
     return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#recordedAt) / HALF_LIFE_MS);
   }
 
-  eject({ startedAt, lateAfterMs }: FailedCall, now: number): void {
+  eject({ startedAt, lateAfterMs, method, reason, figures }: FailedCall, now: number): void {
     this.probeMs =
       lateAfterMs !== undefined
         ? MAX_PROBE_MS
@@ -367,9 +442,12 @@ class HealthRecord {
     this.ejectedUntil = now + this.ejectionMs;
     this.probingUntil = Number.NEGATIVE_INFINITY;
     this.trustedAt = Number.POSITIVE_INFINITY;
+    const allFigures = roundFigures({ ...figures, failureShare: this.failureShare, ejectionMs: this.ejectionMs });
+    this.ejection = continued(this.ejection, { method, reason, figures: allFigures }, now);
   }
 
   trust(now: number): void {
+    this.ejection = undefined;
     this.ejectionMs = 0;
     this.ejectedUntil = now;
     this.probingUntil = Number.NEGATIVE_INFINITY;

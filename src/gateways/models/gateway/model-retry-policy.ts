@@ -1,3 +1,5 @@
+import type { Reason } from '../../../base/errors/reasons.ts';
+import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import { backoffMs } from '../../../base/util/wait.ts';
 import type { Failure } from '../../../rpc/retry/failure.ts';
 import {
@@ -7,6 +9,8 @@ import {
   RetryPolicy,
   type RetryRules,
 } from '../../../rpc/retry/retry-policy.ts';
+import { outcomeOf } from '../responses/server-failure.ts';
+import { ACCEPTS_NO_CONNECTIONS, CANNOT_BE_REACHED, REFUSED_WITH_503 } from '../upstream/upstream-call.ts';
 
 /**
  * The retry policy of a request to model servers. An idempotent request moves to another server
@@ -65,6 +69,17 @@ export class ModelRetryPolicy extends RetryPolicy {
   }
 }
 
+/** The pool sees a model server as a worker, and so cannot name what the server has done. */
+function refineReason(reason: Reason, error: RpcError): Reason {
+  const { message } = error;
+  if (message.endsWith(ACCEPTS_NO_CONNECTIONS)) return 'server_accepts_no_connections';
+  if (message.startsWith(CANNOT_BE_REACHED)) return 'worker_unreachable';
+  if (message === REFUSED_WITH_503) return 'server_error';
+  if (reason === 'request_too_new') return 'server_refused';
+  if (outcomeOf(error) === 'stalled') return 'server_stalled';
+  return reason === 'retryable_error' ? 'server_error' : reason;
+}
+
 const MAX_RUNS = 3;
 
 const MODEL_REQUEST: RetryRules = {
@@ -74,4 +89,5 @@ const MODEL_REQUEST: RetryRules = {
   // Crashes need no limit of their own, because MAX_RUNS limits all kinds of failure.
   crashMemoryMs: 0,
   avoidsAfter: ({ error }) => !error.notTaken,
+  refineReason,
 };

@@ -1,3 +1,4 @@
+import { withReason } from '../../../base/errors/reasons.ts';
 import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { MODEL_SERVICE, SERVER_GONE_TAG } from '../../../cluster/admin/model-tags.ts';
@@ -71,7 +72,12 @@ export class SilentServerFailover {
       if (tags === undefined || !this.#hasReadyServer(request)) continue;
       const quietMs = now - Math.max(startedAt, this.#silentSince.get(request.nodeId) as number);
       if (SERVER_GONE_TAG in tags)
-        request.abandon(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
+        request.abandon(
+          withReason(
+            serverFailed('broke_off', 'cannot be reached, and has stopped sending'),
+            'server_accepts_no_connections',
+          ),
+        );
       else if (this.#stallMs > 0 && quietMs >= this.#stallMs)
         request.abandon(serverFailed('stalled', 'is frozen (--stall)'));
     }

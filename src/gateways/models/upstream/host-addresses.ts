@@ -19,6 +19,8 @@ export class HostAddresses {
    */
   outdatedCount = 0;
   readonly #clock: Clock;
+  readonly #onStaleUse: StaleUseListener | undefined;
+  #isStaleUseReported = false;
   /**
    * The latest answer, without the addresses that were forgotten since. An error replaces addresses
    * only if it says that the name does not exist.
@@ -34,8 +36,10 @@ export class HostAddresses {
   /** Health checks have a rotation of their own, so that the checks reach every address. */
   readonly #staleUseCounts = { request: 0, check: 0 };
 
-  constructor(clock: Clock) {
+  /** `onStaleUse` is called when connections start and stop using the previous addresses. */
+  constructor(clock: Clock, onStaleUse?: StaleUseListener) {
     this.#clock = clock;
+    this.#onStaleUse = onStaleUse;
   }
 
   /** The option `lookup` of a socket. */
@@ -78,15 +82,33 @@ export class HostAddresses {
     if (dead.length === 0 || !Array.isArray(this.#answer)) return;
     const remaining = this.#answer.filter((known) => !hasAddress(dead, known));
     this.#answer = remaining.length > 0 ? remaining : NO_ADDRESS_ERROR;
+    if (remaining.length === 0) this.#stopStaleUse('no health check can connect to them');
   }
 
   async #find(host: string, options: LookupOptions, purpose: 'request' | 'check'): Promise<LookupAddress[] | Error> {
     const addresses = this.#isOverdue ? undefined : await this.#askInTime(host, options);
-    if (addresses !== undefined) return addresses;
-    if (!Array.isArray(this.#answer)) await this.#queue;
+    if (addresses !== undefined) {
+      this.#stopStaleUse('DNS responds in time again');
+      return addresses;
+    }
+    if (Array.isArray(this.#answer)) this.#startStaleUse(this.#answer);
+    else await this.#queue;
     return Array.isArray(this.#answer)
       ? rotate(this.#answer, this.#staleUseCounts[purpose]++)
       : (this.#answer as Error);
+  }
+
+  #startStaleUse(addresses: readonly LookupAddress[]): void {
+    if (this.#isStaleUseReported) return;
+    const reason = this.#isOverdue ? `DNS takes over ${OVERDUE_MS} ms` : 'DNS fails';
+    const use = { isInUse: true, reason, addresses: addresses.map(({ address }) => address) };
+    this.#isStaleUseReported = this.#onStaleUse?.(use) !== false;
+  }
+
+  #stopStaleUse(reason: string): void {
+    if (!this.#isStaleUseReported) return;
+    this.#isStaleUseReported = false;
+    this.#onStaleUse?.({ isInUse: false, reason });
   }
 
   async #askInTime(host: string, options: LookupOptions): Promise<LookupAddress[] | undefined> {
@@ -117,11 +139,22 @@ export class HostAddresses {
         this.#hasLookupFailed = Boolean(error);
         // If the name no longer exists, its former address may belong to another program.
         if (!error || error.code === 'ENOTFOUND' || !Array.isArray(this.#answer)) this.#answer = error ?? addresses;
+        if (error?.code === 'ENOTFOUND') this.#stopStaleUse('the name does not exist');
         resolve(error ? undefined : addresses);
       }),
     );
   }
 }
+
+/** A change in whether a server's previous addresses are used. */
+interface StaleUse {
+  readonly isInUse: boolean;
+  readonly reason: string;
+  readonly addresses?: readonly string[];
+}
+
+/** Returns false to be told of a start again at the next use. The end is then not reported. */
+export type StaleUseListener = (use: StaleUse) => boolean;
 
 /** Reports which addresses the connection of a health check could not reach. */
 export interface AddressCheck {

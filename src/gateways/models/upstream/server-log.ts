@@ -9,8 +9,10 @@ import {
 } from '../../../cluster/admin/model-tags.ts';
 import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../../cluster/pool/routing/worker.ts';
 import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
-import type { ThrottledLog } from '../../../rpc/throttled-log.ts';
+import type { Runtime } from '../../../rpc/runtime.ts';
+import { LogThrottle, type ThrottledLog } from '../../../rpc/throttled-log.ts';
 import { type ServerNames, serverNames } from '../relay/relay-method.ts';
+import type { StaleUseListener } from './host-addresses.ts';
 import { API_KEY_ADVICE } from './server-watch.ts';
 
 /** Logs when a gateway's model servers become ready, become unavailable or leave, and why. */
@@ -90,6 +92,22 @@ export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: 
     fields: () => ({ ...names, status }),
   });
 }
+
+/**
+ * Returns a listener that logs when connections to a server start and stop using its previous
+ * addresses. Unsteady DNS can cause that for every connection, so at most one start a minute is logged.
+ */
+export function logStaleUses(runtime: Pick<Runtime, 'clock' | 'logger'>, server: string): StaleUseListener {
+  const throttle = new LogThrottle(runtime.clock, STALE_USE_INTERVAL_MS);
+  return ({ isInUse, reason, addresses }) => {
+    if (isInUse && !throttle.allows(server)) return false;
+    const message = `a server's previous addresses are ${isInUse ? 'used in place of DNS' : 'no longer used'}`;
+    runtime.logger.info(message, { server, reason, addresses: addresses?.join() });
+    return true;
+  };
+}
+
+const STALE_USE_INTERVAL_MS = 60_000;
 
 /**
  * The log text for a server that has stopped responding. It completes the sentence "a server …".

@@ -16,7 +16,7 @@ import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
 import { Offers } from '../relay/offers.ts';
 import { type RelayedRequest, relayMethod, relayService, slotlessMethod, VERBATIM_KEY } from '../relay/relay-method.ts';
 import { ModelServer } from '../upstream/model-server.ts';
-import { namesText, SILENT_SERVER_MESSAGE, warnOfRefusedKey } from '../upstream/server-log.ts';
+import { logStaleUses, namesText, SILENT_SERVER_MESSAGE, warnOfRefusedKey } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
@@ -163,7 +163,11 @@ function mirrorServerState(server: ModelServer, { cluster, server: rpcServer }: 
   const throttledLog = new ThrottledLog({ clock, logger });
   const onKeyRefused = (status: number): void =>
     warnOfRefusedKey(throttledLog, { server: name, node: undefined }, status);
-  void server.watch(clock, { ...localNode?.tags, [SERVER_TAG]: name }, { onChange, onKeyRefused });
+  void server.watch(
+    clock,
+    { ...localNode?.tags, [SERVER_TAG]: name },
+    { onChange, onKeyRefused, onStaleUse: logStaleUses(rpcServer.runtime, name) },
+  );
 }
 
 /**

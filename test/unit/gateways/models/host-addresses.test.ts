@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import dns from 'node:dns';
 import { describe, it } from 'node:test';
 import { HostAddresses } from '../../../../src/gateways/models/upstream/host-addresses.ts';
+import { logStaleUses } from '../../../../src/gateways/models/upstream/server-log.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 
 /** Each lookup takes the next of the `answers`: addresses or an error's code, and a delay. */
@@ -12,7 +13,8 @@ function start(t, ...answers) {
     const addresses = answer.split(' ').map((address) => ({ address, family: address.includes(':') ? 6 : 4 }));
     network.clock.schedule(ms, () => (answer.startsWith('E') ? done({ code: answer }) : done(null, addresses)));
   });
-  const addresses = new HostAddresses(network.clock);
+  const staleUses = [];
+  const addresses = new HostAddresses(network.clock, (use) => staleUses.push(use));
   const { lookup } = addresses;
   const findOne = () =>
     new Promise((resolve) => lookup('gpu', {}, (error, address) => resolve(error?.code ?? address)));
@@ -24,7 +26,7 @@ function start(t, ...answers) {
     const found = await network.run(new Promise((done) => started.lookup('gpu', { all: true }, (_, all) => done(all))));
     return { ...started, first: found[0]?.address };
   }
-  return { network, find, check, mock, addresses };
+  return { network, find, check, mock, addresses, staleUses };
 }
 
 describe("the addresses of a model server's name", () => {
@@ -43,6 +45,46 @@ describe("the addresses of a model server's name", () => {
     await network.advance(10_000);
     assert.equal(mock.callCount(), 2);
     assert.equal(await find(), 'b');
+  });
+
+  it('are reported once when the previous ones start and stop being used, with the reason', async (t) => {
+    const answers = [
+      ['a b'],
+      ['EAI_AGAIN'],
+      ['EAI_AGAIN'],
+      ['a'],
+      ['EAI_AGAIN', 500],
+      ['EAI_AGAIN'],
+      ['b'],
+      ['EAI_AGAIN'],
+      ['ENOTFOUND'],
+    ];
+    const { network, find, check, staleUses } = start(t, ...answers);
+    for (let count = 0; count < 5; count++) await find();
+    await network.advance(500);
+    (await check()).failed({ code: 'ECONNREFUSED' });
+    for (let count = 0; count < 3; count++) await find();
+    assert.deepEqual(staleUses, [
+      { isInUse: true, reason: 'DNS fails', addresses: ['a', 'b'] },
+      { isInUse: false, reason: 'DNS responds in time again' },
+      { isInUse: true, reason: 'DNS takes over 100 ms', addresses: ['a'] },
+      { isInUse: false, reason: 'no health check can connect to them' },
+      { isInUse: true, reason: 'DNS fails', addresses: ['b'] },
+      { isInUse: false, reason: 'the name does not exist' },
+    ]);
+  });
+
+  it('are logged at most once a minute, and a second outage is logged when that minute is over', async (t) => {
+    const { network } = start(t, ['a'], ['EAI_AGAIN'], ['a'], ['EAI_AGAIN'], ['EAI_AGAIN']);
+    const lines = [];
+    const logger = { info: (message) => lines.push(message.split(' are ')[1]) };
+    const { lookup } = new HostAddresses(network.clock, logStaleUses({ clock: network.clock, logger }, 'gpu'));
+    const find = () => network.run(new Promise((resolve) => lookup('gpu', {}, resolve)));
+    for (let count = 0; count < 4; count++) await find();
+    assert.deepEqual(lines, ['used in place of DNS', 'no longer used']);
+    await network.advance(60_000);
+    await find();
+    assert.deepEqual(lines.slice(2), ['used in place of DNS']);
   });
 
   it('are forgotten when the name no longer exists', async (t) => {

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { activityBetween, overviewOf } from '../../../../src/observability/monitoring/overview.ts';
+import { readAvoidedFor } from '../../../../src/rpc/meters/outside-demand.ts';
 import { OutsideCluster, work } from '../../../support/outside-cluster.ts';
 
 describe('a worker that fails every call', () => {
@@ -31,12 +32,27 @@ describe('a worker that fails every call', () => {
           new Set(),
         );
         return {
-          avoided: nodes.filter(({ avoidedBy }) => avoidedBy > 0).map(({ nodeId }) => nodeId),
+          avoided: nodes
+            .filter(({ avoidedBy }) => avoidedBy > 0)
+            .map(({ nodeId, avoidedFor }) => `${nodeId}: ${avoidedFor.map(({ reason }) => reason)}`),
           slots: services[0]?.capacity,
         };
       };
-      assert.deepEqual(await callAndLook(), { avoided: ['sick'], slots: 4 });
+      assert.deepEqual(await callAndLook(), { avoided: ['sick: calls_fail'], slots: 4 });
       isSick = false;
       assert.deepEqual(await callAndLook(), { avoided: [], slots: 8 });
     });
+});
+
+describe("the reasons in a peer's report", () => {
+  it('are unknown if they are missing, of a later version, or no reasons at all', () => {
+    assert.deepEqual(readAvoidedFor(undefined, 9), []);
+    assert.deepEqual(readAvoidedFor('calls_fail', 9), []);
+    assert.deepEqual(readAvoidedFor(['calls_slow', 'new', 'toString', {}, 'calls_fail'], 4), [
+      'calls_slow',
+      null,
+      null,
+      null,
+    ]);
+  });
 });

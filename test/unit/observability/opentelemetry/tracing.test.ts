@@ -12,6 +12,7 @@ import { HealthClient } from '../../../../src/rpc/health.ts';
 import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
+import { Cache, Mesh } from '../../../support/mesh.ts';
 import { recordSpans, spanTree } from '../../../support/recorded-spans.ts';
 import { StreamingPool } from '../../../support/streaming-pool.ts';
 
@@ -200,6 +201,47 @@ describe('the trace of a call', () => {
       'CLIENT T.end OK',
       '  SERVER T.end OK',
     ]);
+  });
+});
+
+describe('the span of a further attempt', () => {
+  const reasons = () =>
+    exporter.getFinishedSpans().flatMap(({ attributes }) => (attributes['rpcnet.attempt.reason'] ? [attributes] : []));
+
+  it('has the reason, in a pool', async () => {
+    const mesh = await Mesh.start('ab');
+    for (const nodeId of 'ab') mesh.sick.add(nodeId);
+    await assert.rejects(mesh.network.run(mesh.nodes.seed.client(Cache).run(1, { idempotent: true })));
+    assert.deepEqual(
+      reasons().map((attributes) => [attributes['rpcnet.attempt'], attributes['rpcnet.attempt.reason']]),
+      [
+        [2, 'retryable_error'],
+        [3, 'retryable_error'],
+      ],
+    );
+  });
+
+  it('has the reason, when a standalone client resends a call and resumes a stream', async () => {
+    const mesh = await Mesh.start('a');
+    const { network } = mesh;
+    const cache = Cache.client(await network.run(Client.connect('a:1', { runtime: network.host('client') })));
+    const both = Promise.all([
+      cache.run(100, { idempotent: true }),
+      readSome(cache.watch(20, { resume: () => 1 }), 99),
+    ]);
+    await network.advance(50);
+    network.kill('a');
+    await mesh.worker('a');
+    await network.run(both);
+    assert.deepEqual(
+      reasons()
+        .map((attributes) => [attributes['rpc.method'], attributes['rpcnet.attempt.reason']])
+        .sort(),
+      [
+        ['Cache.run', 'connection_lost'],
+        ['Cache.watch', 'connection_lost'],
+      ],
+    );
   });
 });
 

@@ -127,7 +127,7 @@ describe('the health of workers', () => {
   it('avoids a worker that asked for a pause for as long as that, also while all fail', () => {
     const health = healthOf(2, { ejects: false });
     eject(health, 'b', 0);
-    health.pauseUntil('a', 1_000);
+    health.pause('a', { pauseMs: 1_000 }, 0);
     assert.deepEqual([...health.ejected(999)], ['a']);
     assert.deepEqual([...health.ejected(1_000)], []);
   });
