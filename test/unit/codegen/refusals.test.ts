@@ -71,3 +71,21 @@ test('of two types with one name, the one in the signature is exported', () => {
     "export type { B } from '../../definitions/other.ts';",
   ]);
 });
+
+test('a class of Temporal from a polyfill gets one error, which advises a string', () => {
+  const { diagnostics } = generateFromText({
+    'a.rpc.ts': taking('Temporal.PlainDate', "import type { Temporal } from './polyfill.ts';"),
+    'polyfill.ts': 'export namespace Temporal { export class PlainDate {} }',
+  });
+  assert.match(diagnostics.map(({ hint }) => hint).join('\n'), /^send it as a string.*$/);
+});
+
+test('a Pick of a Temporal interface, and plain data in a namespace of that name, are accepted', () => {
+  const types =
+    'export interface PlainDate { year: number; add(): PlainDate }\nexport interface Duration { seconds: number }';
+  const definition = taking(
+    "[Pick<Temporal.PlainDate, 'year'>, Temporal.Duration]",
+    `export namespace Temporal { ${types} }`,
+  );
+  assert.deepEqual(generateFromText({ 'a.rpc.ts': definition }).diagnostics, []);
+});

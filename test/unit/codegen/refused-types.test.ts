@@ -21,6 +21,28 @@ refused('a computed field name is refused', taking('{ [Symbol.iterator]: number 
   'computed property names are not supported',
   "write 'name: T'",
 ]);
+const TEMPORAL = [
+  "type 'Temporal.Instant' is not supported",
+  'send it as a string: write it with toString(), and read it with from()',
+];
+refused('a global class of Temporal is refused with advice', taking('Temporal.Instant'), ['2:53', ...TEMPORAL]);
+refused(
+  'a class of Temporal that a polyfill declares as an interface is refused once',
+  taking(
+    'Temporal.Instant',
+    'export namespace Temporal { export interface Instant { add(): Instant; round(): Instant } }',
+  ),
+  ['3:46', ...TEMPORAL],
+);
+refused(
+  'an interface whose name only resembles Temporal keeps the general advice',
+  taking('TemporalDuration', 'export interface TemporalDuration { add(): void }'),
+  [
+    '3:37',
+    'methods are only supported in services',
+    'send data, and call the function on the client or the server; Omit can leave it out',
+  ],
+);
 refused('a method in a message is refused', taking('{ f(): void }'), [
   '2:55',
   'methods are only supported in services',
