@@ -54,6 +54,16 @@ describe('a project made by rpcnet init', () => {
     await project.run('cd hello && npm test');
   });
 
+  test("has the types and the lib of its Dockerfile's Node.js", async () => {
+    const { devDependencies } = JSON.parse(await project.run('cat hello/package.json'));
+    const images = (await project.run('cat hello/Dockerfile')).match(/(?<=^FROM node:)\d+/gm);
+    assert.deepEqual(new Set(images?.map((major) => `^${major}.0.0`)), new Set([devDependencies['@types/node']]));
+    const code =
+      'Promise.withResolvers(); Array.fromAsync([]); Error.isError(1); Object.groupBy([], String); new Set().union(new Set());';
+    await project.write('hello/src/modern.ts', code);
+    await project.run('cd hello && npx tsc --noEmit && rm src/modern.ts');
+  });
+
   test('loses no request while all its processes are replaced, as Kubernetes does it', async (t) => {
     const [deadSeed, seed, ...ports] = await freePorts(14);
     const launch = (program: string, listen = 0): Pod => {

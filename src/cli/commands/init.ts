@@ -91,15 +91,21 @@ async function addDependencies(folder: string): Promise<void> {
   const projectManifest = {
     ...(await readJson<object>(path)),
     dependencies: { rpcnet: (await isFromRegistry()) ? `^${version}` : await copyPackage(folder, manifest) },
-    devDependencies: { '@types/node': devDependencies['@types/node'], typescript: `^${devDependencies.typescript}` },
+    devDependencies: { '@types/node': NODE_TYPES_VERSION, typescript: `^${devDependencies.typescript}` },
   };
   await writeFile(path, `${JSON.stringify(projectManifest, undefined, 2)}\n`);
 }
 
+/**
+ * Matches the Node.js of the template's Dockerfile. With the types of the running version, code
+ * that is written on a newer Node.js would compile, and then fail in the image.
+ */
+const NODE_TYPES_VERSION = '^24.0.0';
+
 interface PackageManifest {
   readonly version: string;
   readonly files: readonly string[];
-  readonly devDependencies: { readonly '@types/node': string; readonly typescript: string };
+  readonly devDependencies: { readonly typescript: string };
 }
 
 /**
