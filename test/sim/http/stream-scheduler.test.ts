@@ -261,3 +261,17 @@ describe('the stream scheduler in a process with other work', () => {
     assert.deepEqual([file.writes.length, file.end], [40, 'done']);
   });
 });
+
+describe('the length of an event', () => {
+  it('costs more as text, which must be encoded, than as bytes', async () => {
+    async function countWritesAtOnce(event) {
+      const loop = createLoop();
+      loop.open(ready(Array(200).fill(event)));
+      await microtasksDone();
+      return loop.iterations[0].length;
+    }
+    const text = 'x'.repeat(12_000);
+    const [texts, bytes] = [await countWritesAtOnce(text), await countWritesAtOnce(Buffer.from(text))];
+    assert.ok(bytes > 2 * texts, `An iteration wrote ${texts} events of text, and ${bytes} of bytes`);
+  });
+});

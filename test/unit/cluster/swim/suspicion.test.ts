@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { resolveSwimSettings } from '../../../../src/cluster/swim/settings.ts';
 import {
   confirmationsNeeded,
   Suspicion,
@@ -19,7 +20,7 @@ describe('the length of a suspicion with the defaults (4 times 1 s, at most 6 ti
     test(`${nodes} nodes: ${minS} s to ${maxS} s`, () => {
       const minMs = suspicionMinMs(4000, nodes);
       assert.equal(Math.round(minMs / 100) / 10, minS);
-      assert.equal(Math.round((minMs * 6) / 1000), maxS);
+      assert.equal(Math.round((minMs * resolveSwimSettings().suspicionMaxMult) / 1000), maxS);
     });
   }
 });
