@@ -24,8 +24,13 @@ const PUBLISHED = {
   'base/errors': 'errors',
 };
 
+/** The files that have moved out of their published folder. */
+const PUBLISHED_FILES = { 'base/http/one-at-a-time': 'rpc/one-at-a-time' };
+
 /** Returns the path in dist for a path in src: `call/lane` for `rpc/engine/lane`. */
 export function publishedPath(path) {
+  const file = Object.keys(PUBLISHED_FILES).find((name) => path === name || path.startsWith(`${name}.`));
+  if (file !== undefined) return PUBLISHED_FILES[file] + path.slice(file.length);
   const folder = Object.keys(PUBLISHED).find((name) => path.startsWith(`${name}/`));
   return folder === undefined ? path : PUBLISHED[folder] + path.slice(folder.length);
 }

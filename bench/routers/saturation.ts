@@ -1,4 +1,5 @@
-// What a router delivers, and how long new clients wait, when more clients arrive than it can serve.
+// What a router delivers, and how long new clients wait, when more clients arrive than it can
+// serve.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { readOpenFiles } from '../../src/base/system/open-files.ts';
 import { timeNewClients } from '../shared/new-clients.ts';
@@ -54,7 +55,10 @@ async function chooseStreamCount(plan: Plan): Promise<number> {
   throw new Error('The limit on open files is too low to saturate the gateway: raise ulimit -Hn, or pass --streams');
 }
 
-/** Adds streams until a fifth of their tokens is missing, and returns the tokens a second after that. */
+/**
+ * Adds streams until a fifth of their tokens is missing, and returns the tokens a second after
+ * that.
+ */
 async function findCapacity({ port }: Router): Promise<number> {
   const readers = new StreamReaders(port);
   const rateDuring = async (work: Promise<unknown>): Promise<number> => {
@@ -73,7 +77,9 @@ async function findCapacity({ port }: Router): Promise<number> {
   return capacity;
 }
 
-/** Starts new mock servers for each router, so that no router meets the backlog of the one before. */
+/**
+ * Starts new mock servers for each router, so that no router meets the backlog of the one before.
+ */
 async function withRouter<T>(
   contender: Contender,
   { serverCount, profileFolder, streams }: Plan & { readonly streams: number },

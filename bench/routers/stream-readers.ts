@@ -3,10 +3,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { median } from '../shared/statistics.ts';
 import { ageOfToken, TOKEN_LENGTH } from './text.ts';
 
-/** Clients that only count tokens. They use bare sockets, so that they take little from the router. */
+/**
+ * Clients that only count tokens. They use bare sockets, so that they take little from the router.
+ */
 export class StreamReaders {
   tokens = 0;
-  /** No stream reaches its end during the measurement, so each closed connection is a broken one. */
+  /**
+   * No stream reaches its end during the measurement, so each closed connection is a broken one.
+   */
   brokenCount = 0;
   readonly #port: number;
   readonly #streams: Stream[] = [];
@@ -25,12 +29,17 @@ export class StreamReaders {
     }
   }
 
-  /** Returns the waits in the order of arrival. A client without a token counts with its wait so far. */
+  /**
+   * Returns the waits in the order of arrival. A client without a token counts with its wait so
+   * far.
+   */
   firstTokenWaitsMs(): number[] {
     return this.#streams.map(({ openedAt, firstTokenAt = performance.now() }) => firstTokenAt - openedAt);
   }
 
-  /** Samples the age of each running stream's newest token twice a second, and returns the median. */
+  /**
+   * Samples the age of each running stream's newest token twice a second, and returns the median.
+   */
   async watchLag(ms: number): Promise<number> {
     const lagsMs: number[] = [];
     for (const endsAt = performance.now() + ms; performance.now() < endsAt; ) {

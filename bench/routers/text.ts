@@ -19,7 +19,10 @@ export function timeToken(nowMs: number): string {
   return token(Math.floor(nowMs / TIME_UNIT_MS) % VOCABULARY);
 }
 
-/** Returns the age in ms of a token from {@link timeToken}. The times repeat after almost eight minutes. */
+/**
+ * Returns the age in ms of a token from {@link timeToken}. The times repeat after almost eight
+ * minutes.
+ */
 export function ageOfToken(text: string, nowMs: number): number {
   return ((Math.floor(nowMs / TIME_UNIT_MS) - Number.parseInt(text, 36)) % VOCABULARY) * TIME_UNIT_MS;
 }

@@ -1,4 +1,7 @@
-/** Keeps each upload on disk, so that another worker can get it again, and keeps its result there too. */
+/**
+ * Keeps each upload on disk, so that another worker can get it again, and keeps its result there
+ * too.
+ */
 import { randomUUID } from 'node:crypto';
 import { createReadStream, existsSync, openAsBlob } from 'node:fs';
 import { appendFile, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
@@ -26,7 +29,8 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
     const { output, ...limits }: Settings = JSON.parse(await readFile(findFile(`${job}.json`), 'utf8'));
     const file = await openAsBlob(findFile(`${job}.upload`));
     const format = output === 'svg' ? 'wav' : output;
-    // Each call has a result of its own, because the call that a page has lost may still be running.
+    // Each call has a result of its own, because the call that a page has lost may still be
+    // running.
     const name = `${randomUUID()}.${output}`;
     const result = join(folder, name);
     try {
@@ -40,7 +44,8 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
       if (output === 'svg') await drawWaveform(result, pool, signal);
       yield { kind: 'finished', name };
     } catch (thrown) {
-      // The error of another call would reach the page as INTERNAL. This one is about the user's file.
+      // The error of another call would reach the page as INTERNAL. This one is about the user's
+      // file.
       const { code, message, notTaken } = RpcError.from(thrown);
       if (code === 'INVALID_ARGUMENT') throw jobsError({ reason: message });
       // If workers have had the file and the pool has given up, the file may be what crashes them.

@@ -27,8 +27,8 @@ export interface FurtherAttempt extends AttemptCause {
 }
 
 /**
- * Counts a further attempt, and logs it at the level `debug`. The line has no error message, because
- * a handler's message can quote the request. The current async context must be the call's.
+ * Counts a further attempt, and logs it at the level `debug`. The line has no error message,
+ * because a handler's message can quote the request. The current async context must be the call's.
  */
 export function reportFurtherAttempt(
   { logger, meter }: { readonly logger: Logger; readonly meter: ClientMeter },

@@ -1,7 +1,7 @@
 /**
  * Returns a `fetch` that reports the share of its request that has been sent. The browser's own
- * `fetch` cannot do that, so this one uses `XMLHttpRequest`. It buffers the response, so use it only
- * for a call with one result.
+ * `fetch` cannot do that, so this one uses `XMLHttpRequest`. It buffers the response, so use it
+ * only for a call with one result.
  */
 export function fetchWithProgress(
   onProgress: (share: number) => void,

@@ -41,13 +41,18 @@ export function expectNames(path: string, value: unknown, known: object): assert
     );
   for (const [key, propertyValue] of Object.entries(value)) {
     const name = path === '' ? key : `${path}.${key}`;
-    if (!Object.hasOwn(known, key))
-      throw new RpcError(
-        'INVALID_ARGUMENT',
-        `Unknown option \`${name}\`. Known options: ${Object.keys(known).join(', ')}`,
-      );
+    if (!Object.hasOwn(known, key)) throw unknownOption(name, known);
     if (propertyValue === null) throw invalidArgument(name, 'omitted or to have a value', propertyValue);
   }
+}
+
+/** Creates the error for an unknown option. `rightPaths` are the places where it is known. */
+export function unknownOption(name: string, known: object, rightPaths: readonly string[] = []): RpcError {
+  const advice = rightPaths.length === 0 ? '' : `Pass it as ${rightPaths.map((path) => `\`${path}\``).join(' or ')}. `;
+  return new RpcError(
+    'INVALID_ARGUMENT',
+    `Unknown option \`${name}\`. ${advice}Known options: ${Object.keys(known).join(', ')}`,
+  );
 }
 
 /**

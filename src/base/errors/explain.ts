@@ -2,9 +2,9 @@ import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
 
 /**
  * Formats a thrown value for a log. The text has the error's stack and `code`, followed by the same
- * for its `cause`, its `errors`, and the two errors inside a `SuppressedError`. Other properties are
- * left out, because the errors of HTTP clients contain whole requests, including credentials. Never
- * throws.
+ * for its `cause`, its `errors`, and the two errors inside a `SuppressedError`. Other properties
+ * are left out, because the errors of HTTP clients contain whole requests, including credentials.
+ * Never throws.
  */
 export function explain(thrown: unknown): string {
   return errorLines(thrown, new Set()).join('\n');

@@ -4,7 +4,7 @@ import type { AttemptCounts, CallMeter } from '../../rpc/meters/call-meter.ts';
 import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import type { AnyMethod, MethodDescriptor } from '../../rpc/wire/method.ts';
-import type { CallWatch } from './call-watch.ts';
+import type { CallTelemetry } from './call-telemetry.ts';
 import type { OwnCalls } from './own-calls.ts';
 import type { MethodStatsTable } from './routing/method-stats.ts';
 import type { TagFilterInput } from './routing/tag-filter.ts';
@@ -31,7 +31,7 @@ export interface ClientContext {
   readonly attempts: AttemptCounts;
   /** Counts the calls to each worker, but only while an operator is viewing the statistics. */
   readonly callsMade: CallMeter;
-  readonly watch: CallWatch;
+  readonly telemetry: CallTelemetry;
   readonly ownCalls: OwnCalls;
   /** Whether each call is logged. */
   readonly isLogged: boolean;

@@ -1,12 +1,12 @@
 import type { Reason } from '../../base/errors/reasons.ts';
 import type { Clock, LogFields, Logger } from '../../base/interfaces/environment.ts';
 import { keepRecent } from '../../base/util/lists.ts';
-import { type Ejection, type EjectionEnd, type EjectionListener, roundFigures } from './routing/ejections.ts';
+import { type Ejection, type EjectionEnd, type EjectionListener, roundMeasurements } from './routing/ejections.ts';
 
 /**
  * Logs when a caller starts and stops avoiding a worker. A sick worker can be ejected several times
- * a second, so each worker gets at most one line of each kind a minute. The level is `info`, because
- * a healthy pool with a few long calls ejects workers too.
+ * a second, so each worker gets at most one line of each kind a minute. The level is `info`,
+ * because a healthy pool with a few long calls ejects workers too.
  */
 export class EjectionLog implements EjectionListener {
   readonly #runtime: LogRuntime;
@@ -21,10 +21,10 @@ export class EjectionLog implements EjectionListener {
     this.#labelOf = labelOf;
   }
 
-  onEjected(nodeId: string, { method, reason, figures }: Ejection): boolean {
+  onEjected(nodeId: string, { method, reason, measurements }: Ejection): boolean {
     // An ejection is not logged within a minute of the last end, or its own end could not be.
     if (this.#isRecent(END_MESSAGE, nodeId)) return false;
-    this.#log(EJECTED_MESSAGE, nodeId, { method, reason, ...figures });
+    this.#log(EJECTED_MESSAGE, nodeId, { method, reason, ...measurements });
     const value = (this.#openCounts.get(nodeId) ?? 0) + 1;
     keepRecent(this.#openCounts, { key: nodeId, value, limit: MAX_REMEMBERED_LINES });
     return true;
@@ -42,7 +42,7 @@ export class EjectionLog implements EjectionListener {
     this.#log(THROTTLED_MESSAGE, nodeId, {
       method,
       reason: 'high_error_rate' satisfies Reason,
-      ...roundFigures(rates),
+      ...roundMeasurements(rates),
     });
   }
 

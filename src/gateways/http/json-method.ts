@@ -161,7 +161,9 @@ export interface CheckedRequest<TRequest> {
   readonly memoryBytes: number;
 }
 
-/** Replaces each index in a path that stands for an entry of a JSON object with that entry's key. */
+/**
+ * Replaces each index in a path that stands for an entry of a JSON object with that entry's key.
+ */
 function withKeys(path: readonly (string | number)[], json: unknown): (string | number)[] {
   let value = json as Record<string | number, unknown> | undefined;
   return path.map((step) => {

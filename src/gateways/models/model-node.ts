@@ -1,10 +1,10 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { expectRightLevels } from '../../base/errors/option-tree.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
 import { MODEL_SERVICE, MODEL_TAG_PREFIX } from '../../cluster/admin/model-tags.ts';
-import { CLUSTER_OPTIONS } from '../../cluster/options.ts';
 import type { ClusterNode, JoinOptions } from '../../node/join-cluster.ts';
-import { OWN_OPTIONS } from '../../node/join-cluster.ts';
+import { joinOptionTree } from '../../node/join-cluster.ts';
 import { warnOfWrongTypes } from '../../rpc/mistakes.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
@@ -30,7 +30,10 @@ export function nodeOptions(
   options: AllowUndefined<ModelNodeOptions>,
   own: Readonly<Record<string, true>>,
 ): JoinOptions {
-  expectNames('', options, { ...own, maxBodyBytes: true, ...OWN_OPTIONS, ...CLUSTER_OPTIONS });
+  const joinTree = joinOptionTree();
+  const names = { ...own, maxBodyBytes: true, ...joinTree.names };
+  expectRightLevels(options, { ...joinTree, names });
+  expectNames('', options, names);
   const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = withoutUndefined(options);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
   const joinOptions: JoinOptions = Object.fromEntries(

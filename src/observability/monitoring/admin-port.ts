@@ -1,11 +1,11 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import { oneAtATime } from '../../base/http/one-at-a-time.ts';
 import { formatAddress, type HostPort, listenWithIpv4Fallback, parseAddress } from '../../base/util/address.ts';
 import { Deferred } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
-import { oneAtATime } from '../../rpc/one-at-a-time.ts';
 import { bindError } from '../../transports/checked-options.ts';
 import { withDirectServers } from './direct-servers.ts';
 import { createHttpServer } from './http-server.ts';

@@ -1,4 +1,5 @@
 import { expectInteger, expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import { expectRightLevels, type OptionTree } from '../../base/errors/option-tree.ts';
 import type { Logger } from '../../base/interfaces/environment.ts';
 import type { Pem } from '../../base/interfaces/transport.ts';
 import type { Deprecated } from '../../base/util/adapters.ts';
@@ -119,6 +120,7 @@ export interface ClientSettings extends CallSettings {
  * value.
  */
 export function resolveClientOptions(options: ClientOptions): ClientSettings {
+  expectRightLevels(options, CLIENT_OPTION_TREE);
   expectNames('', options, CLIENT_OPTIONS);
   const { ca, cert, key, serverName = 'localhost', tuning = {} } = options;
   expectText('serverName', serverName);
@@ -224,3 +226,6 @@ const CLIENT_OPTIONS: Readonly<Record<keyof ClientOptions, unknown>> = {
   runtime: true,
   tuning: true,
 };
+
+/** @internal */
+export const CLIENT_OPTION_TREE: OptionTree = { names: CLIENT_OPTIONS, nested: { tuning: { names: CLIENT_TUNING } } };

@@ -1,4 +1,5 @@
 import { expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { expectRightLevels, type OptionTree } from '../../base/errors/option-tree.ts';
 import type { Logger } from '../../base/interfaces/environment.ts';
 import type { ClientAuth, Pem } from '../../base/interfaces/transport.ts';
 import type { Deprecated } from '../../base/util/adapters.ts';
@@ -155,6 +156,7 @@ export interface ServerSettings extends CallSettings {
  * value.
  */
 export function resolveServerOptions(options: ServerOptions): ServerSettings {
+  expectRightLevels(options, SERVER_OPTION_TREE);
   expectNames('', options, SERVER_OPTIONS);
   const { cert, key, reusePort = false, tuning = {} } = options;
   expectPem('cert', cert);
@@ -226,4 +228,10 @@ export const SERVER_OPTIONS: Readonly<Record<keyof ServerOptions, unknown>> = {
   logger: true,
   runtime: true,
   tuning: true,
+};
+
+/** @internal */
+export const SERVER_OPTION_TREE: OptionTree = {
+  names: SERVER_OPTIONS,
+  nested: { tuning: { names: { ...SERVER_TUNING, maxConnectionsPerAddress: true } } },
 };

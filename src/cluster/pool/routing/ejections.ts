@@ -7,10 +7,10 @@ export interface Ejection {
   readonly method: string | undefined;
   readonly reason: Reason;
   /** The measurements that decided it, by the names under which they are logged. */
-  readonly figures: Figures;
+  readonly measurements: Measurements;
 }
 
-type Figures = Readonly<Record<string, number | string>>;
+type Measurements = Readonly<Record<string, number | string>>;
 
 /** How an ejection has ended. */
 export interface EjectionEnd {
@@ -41,11 +41,13 @@ export function continued(open: OpenEjection | undefined, latest: Ejection, now:
   return { ...latest, since: open?.since ?? now, isAnnounced: open?.isAnnounced ?? false };
 }
 
-/** Rounds figures for a log, and leaves out those that are still unknown, which are infinite. */
-export function roundFigures(figures: Figures): Figures {
+/**
+ * Rounds measurements for a log, and leaves out those that are still unknown, which are infinite.
+ */
+export function roundMeasurements(measurements: Measurements): Measurements {
   const round = (value: number): number => (value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
   return Object.fromEntries(
-    Object.entries(figures)
+    Object.entries(measurements)
       .filter(([, value]) => typeof value === 'string' || Number.isFinite(value))
       .map(([name, value]) => [name, typeof value === 'string' ? value : round(value)]),
   );

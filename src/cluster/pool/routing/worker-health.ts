@@ -5,7 +5,7 @@ import {
   type EjectionEnd,
   type EjectionListener,
   type OpenEjection,
-  roundFigures,
+  roundMeasurements,
 } from './ejections.ts';
 
 /**
@@ -228,7 +228,7 @@ export class WorkerHealth {
   pause(nodeId: string, { method, reason, pauseMs }: Pause, now: number): void {
     const record = this.#recordOf(nodeId);
     record.pausedUntil = now + pauseMs;
-    record.pause = continued(record.pause, { method, reason, figures: roundFigures({ pauseMs }) }, now);
+    record.pause = continued(record.pause, { method, reason, measurements: roundMeasurements({ pauseMs }) }, now);
     this.#announce(nodeId, record.pause);
     this.#nextChangeAt = Number.NEGATIVE_INFINITY;
   }
@@ -250,8 +250,8 @@ export class WorkerHealth {
   }
 
   /**
-   * Tells the listener of an ejection that is in effect, until the listener has accepted the news.
-   * An ejection is not in effect while the worker's peers are failing too.
+   * Tells the listener of an ejection that is in effect, until the listener has accepted the
+   * report. An ejection is not in effect while the worker's peers are failing too.
    */
   #announce(nodeId: string, ejection: OpenEjection | undefined): void {
     if (ejection?.isAnnounced === false) ejection.isAnnounced = this.#listener?.onEjected(nodeId, ejection) ?? true;
@@ -430,7 +430,7 @@ class HealthRecord {
     return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#recordedAt) / HALF_LIFE_MS);
   }
 
-  eject({ startedAt, lateAfterMs, method, reason, figures }: FailedCall, now: number): void {
+  eject({ startedAt, lateAfterMs, method, reason, measurements }: FailedCall, now: number): void {
     this.probeMs =
       lateAfterMs !== undefined
         ? MAX_PROBE_MS
@@ -442,8 +442,12 @@ class HealthRecord {
     this.ejectedUntil = now + this.ejectionMs;
     this.probingUntil = Number.NEGATIVE_INFINITY;
     this.trustedAt = Number.POSITIVE_INFINITY;
-    const allFigures = roundFigures({ ...figures, failureShare: this.failureShare, ejectionMs: this.ejectionMs });
-    this.ejection = continued(this.ejection, { method, reason, figures: allFigures }, now);
+    const allMeasurements = roundMeasurements({
+      ...measurements,
+      failureShare: this.failureShare,
+      ejectionMs: this.ejectionMs,
+    });
+    this.ejection = continued(this.ejection, { method, reason, measurements: allMeasurements }, now);
   }
 
   trust(now: number): void {

@@ -1,13 +1,13 @@
 import { BlockList, isIP } from 'node:net';
 import { invalidArgument, invalidSecret } from '../../../base/errors/expect.ts';
 import { changedError, RpcError } from '../../../base/errors/rpc-error.ts';
+import { oneAtATime } from '../../../base/http/one-at-a-time.ts';
 import { formatAddress } from '../../../base/util/address.ts';
 import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
 import { waitFor } from '../../../base/util/wait.ts';
 import { expectAddress } from '../../../cluster/options.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../node/join-cluster.ts';
 import { type CloseOptions, expectCloseOptions } from '../../../node/server-shutdown.ts';
-import { oneAtATime } from '../../../rpc/one-at-a-time.ts';
 import { resolveRuntime } from '../../../rpc/runtime.ts';
 import { IN_PROCESS } from '../../../rpc/server/server-options.ts';
 import { createMemoryNetwork } from '../../../transports/memory/memory-network.ts';

@@ -95,7 +95,8 @@ export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: 
 
 /**
  * Returns a listener that logs when connections to a server start and stop using its previous
- * addresses. Unsteady DNS can cause that for every connection, so at most one start a minute is logged.
+ * addresses. Unsteady DNS can cause that for every connection, so at most one start a minute is
+ * logged.
  */
 export function logStaleUses(runtime: Pick<Runtime, 'clock' | 'logger'>, server: string): StaleUseListener {
   const throttle = new LogThrottle(runtime.clock, STALE_USE_INTERVAL_MS);

@@ -31,21 +31,24 @@ export interface CallTracer {
 }
 
 /**
- * The message that is published on {@link CALL_WATCH_CHANNEL} when a cluster client is created.
+ * The message that is published on {@link TRACER_CHANNEL} when a cluster client is created.
  * Subscribers add their tracers to the list.
  */
-export interface CallWatchMessage {
+export interface TracerMessage {
   readonly tracers: CallTracer[];
 }
 
-/** The name of the diagnostics channel on which tracers attach to new cluster clients. */
-export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
+/**
+ * The name of the diagnostics channel on which tracers attach to new cluster clients. Other copies
+ * of this package use the same name, so it must not change.
+ */
+export const TRACER_CHANNEL = 'rpcnet:call-watch';
 
 /**
  * Instruments the calls of one cluster client: reports them to the node's statistics and to
  * tracers, and registers its streams with {@link OwnCalls}.
  */
-export class CallWatch {
+export class CallTelemetry {
   readonly #host: PoolHost;
   readonly #getCallsAtWorkers: () => readonly CallsAtWorker[];
   readonly #getEjectedWorkers: () => readonly EjectedWorkers[];
@@ -69,7 +72,7 @@ export class CallWatch {
       }));
     host.meters.serviceMeters.avoided.add(this.#getEjectedWorkers);
     host.meters.serviceMeters.callers.add(atWorkers);
-    channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
+    channel(TRACER_CHANNEL).publish({ tracers: this.#tracers } satisfies TracerMessage);
   }
 
   /**
