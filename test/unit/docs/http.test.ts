@@ -7,7 +7,7 @@ describe('docs/http.md', () => {
   test('has the status of every code', () => {
     const rows = tableRows(sectionOf(readDocument('docs/http.md'), 'Errors')).slice(1);
     const written = rows.flatMap(([codes = '', status]) =>
-      [...codes.matchAll(/`(\w+)`/g)].map(([, code]) => [code, Number(status)]),
+      [...codes.matchAll(/`(\w+)`/g)].map(([, code]) => [code, Number.parseInt(status, 10)]),
     );
     assert.deepEqual(Object.fromEntries(written), HTTP_STATUS);
   });

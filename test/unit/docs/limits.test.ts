@@ -32,7 +32,7 @@ describe('the table of docs/limits.md', () => {
 
 test('docs/limits.md has the default of the retry hint', () => {
   const { overloadRetryAfterMs } = resolveServerOptions({ cert: 'cert', key: 'key' });
-  assert.ok(sectionOf(document, 'Overload').includes(`\`overloadRetryAfterMs\` (${overloadRetryAfterMs})`));
+  assert.ok(sectionOf(document, 'Overload').includes(`\`tuning.overloadRetryAfterMs\` (${overloadRetryAfterMs})`));
 });
 
 function grouped(value: number): string {
