@@ -3,7 +3,7 @@
  * caller avoids a worker. Logs, metrics, spans, `error.attempts` and the dashboard show these
  * names, so a name must never change. `docs/troubleshooting.md` lists the same names and sentences.
  */
-export const REASONS = {
+const SENTENCES = {
   connection_lost: 'The connection to the worker broke.',
   worker_unreachable: 'The caller could not reach the worker, or its model server.',
   worker_failed: 'The cluster declared the worker failed.',
@@ -33,7 +33,10 @@ export const REASONS = {
  * Why a call got a further attempt, or why a caller avoids a worker. A later version may add
  * reasons.
  */
-export type Reason = keyof typeof REASONS;
+export type Reason = keyof typeof SENTENCES;
+
+/** The sentence that explains each reason to a user. */
+export const REASONS: Readonly<Record<Reason, string>> = SENTENCES;
 
 /** Whether a value is a reason that this version knows. */
 export function isReason(value: unknown): value is Reason {
