@@ -18,6 +18,7 @@ const SCENARIOS = {
   threaded: 'threaded() handles, refuses and cancels the calls of the other copy',
   gateway: 'an HttpGateway calls workers through a node of the other copy',
   clusterClient: 'a ClusterClient calls the workers in a cluster of the other copy',
+  ejection: 'a ClusterClient retries calls and ejects a worker in a registry of the other copy',
   nodes: 'a node joins and leaves a cluster of the other copy',
   telemetry: 'metrics count the calls at a server of the other copy',
 };

@@ -42,7 +42,7 @@ export interface FailedAttempt {
   readonly ms: number;
   readonly code: ErrorCode;
   /** Why this attempt was made. Absent from the first attempt of a call. */
-  readonly reason?: Reason;
+  readonly reason?: Reason | undefined;
 }
 
 /**

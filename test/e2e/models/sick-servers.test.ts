@@ -262,6 +262,7 @@ for (const kind of SERVER_KINDS)
         status: 200,
         ...tokens,
         moves: 1,
+        reasons: 'server_error',
       });
       assert.ok(waitMs <= firstTokenMs && firstTokenMs <= totalMs);
       assert.deepEqual(linesOf('a request moves'), [

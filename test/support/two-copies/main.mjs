@@ -64,6 +64,23 @@ const scenarios = {
     await checkCalls(echo.client(workers.channel()));
   },
 
+  async ejection() {
+    const { caller } = await startCluster();
+    const fail = () => Promise.reject(new application.RpcError('UNAVAILABLE', 'The worker is sick'));
+    const seeds = [caller.server.address];
+    const services = [echo.implement({ echo: fail, count: fail })];
+    const sick = { identity, nodeId: 'sick', listen: '127.0.0.1:0', seeds, tags: { role: 'worker' }, services };
+    resources.push(await application.joinCluster(sick));
+    const workers = new dependency.ClusterClient(new application.WorkerRegistry(caller.cluster, 'roundRobin'));
+    resources.push(workers);
+    while (workers.stats().ejectedWorkers.length === 0)
+      assert.equal(await echo.client(workers.channel()).echo('hello', { idempotent: true }), 'hello');
+    assert.deepEqual(
+      caller.server.serviceMeters.demand().flatMap(({ avoided = [] }) => avoided),
+      ['sick'],
+    );
+  },
+
   async nodes() {
     // The copy that was loaded first handles the process's signals for the nodes of both copies.
     const { caller } = await startCluster();
