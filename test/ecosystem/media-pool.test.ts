@@ -124,7 +124,7 @@ describe('examples/media-pool', {
 
   it('stops ffmpeg with the stop button', async () => {
     const page = await submit('mp4', 'film.mp4');
-    await page.waitForFunction('document.querySelector("progress").value > 0');
+    await waitForConversion(page);
     const conversions = () => readdirSync(folder).filter((name) => name.startsWith('convert-'));
     assert.equal(conversions().length, 1);
     await page.click('#stop');
@@ -141,7 +141,7 @@ describe('examples/media-pool', {
 
   it('shows that it reconnects while the gateway is dead, and then delivers every frame', async () => {
     const page = await submit('mp4', 'film.mp4');
-    await page.waitForFunction('document.querySelector("progress").value > 0.1');
+    await waitForConversion(page);
     programs.get('gateway').kill();
     await page.getByText('Reconnecting').waitFor();
     await startGateway();
@@ -150,13 +150,20 @@ describe('examples/media-pool', {
 
   it('delivers every frame when the worker is killed during the job', async () => {
     const page = await submit('mp4', 'film.mp4');
-    await page.waitForFunction('document.querySelector("progress").value > 0.1');
+    await waitForConversion(page);
     const [victim = ''] = (await page.textContent('output'))?.split(' ') ?? [];
     (programs.get(victim) ?? assert.fail(`The page names "${victim}"`)).kill();
     await page.getByText(`${victim === 'worker-1' ? 'worker-2' : 'worker-1'} converts`).waitFor();
     assert.equal(countFrames(await download(page)), FRAMES);
   });
 });
+
+/** Waits until a worker has converted a tenth of the film. The page shows the upload with the same progress bar. */
+async function waitForConversion(page) {
+  await page.waitForFunction(
+    'document.querySelector("output").value.endsWith(" converts") && document.querySelector("progress").value > 0.1',
+  );
+}
 
 function countFrames(path) {
   const entries = '-show_entries stream=nb_read_frames -of csv=p=0';
