@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { describe, it } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { z } from 'zod';
 import { createPool, joinCluster } from '../../../src/cluster.ts';
 import { Client, defineService, intercept, RpcError, stream } from '../../../src/index.ts';
 import { followCall } from '../../../src/observability/opentelemetry/follow-call.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { garbageCollector } from '../../support/collect-garbage.ts';
 
 const rows = stream(z.string());
 const Store = defineService('Store', {
@@ -30,6 +32,24 @@ function feedOf(left) {
   return feed;
 }
 
+/** A queue that is its own iterator. A read waits for the next row, and only the latest read gets it. */
+function createOutbox() {
+  const results = [];
+  let wake = null;
+  function add(result) {
+    if (wake) wake(result);
+    if (!wake || result.done) results.push(result);
+    wake = null;
+  }
+  const outbox = {
+    send: (value) => add({ done: false, value }),
+    close: () => add({ done: true }),
+    next: async () => (results[0]?.done ? results[0] : (results.shift() ?? new Promise((resolve) => (wake = resolve)))),
+    [Symbol.asyncIterator]: () => outbox,
+  };
+  return outbox;
+}
+
 const SOURCES = {
   'a generator': () => generate(5),
   'a web stream': () => ReadableStream.from(generate(5)),
@@ -49,6 +69,7 @@ const CALLS = {
   },
 };
 
+const counting = (next) => (call) => followCall(call, next, { run: (task) => task(), onEnd() {} });
 const retrying = (next) => (call) => next(call).catch(() => next(call));
 /** Reads the requests through a stream of its own, as tracing and progress bars do. */
 const wrapping = (next) => (call) => {
@@ -208,7 +229,6 @@ for (const via of ['a client', 'a pool'])
     });
 
     it('is refused although tracing counts its rows', async () => {
-      const counting = (next) => (call) => followCall(call, next, { run: (task) => task(), onEnd() {} });
       const { worker, send } = await start(via, { outer: [counting] });
       for (const [kind, open] of Object.entries(SOURCES)) {
         const source = open();
@@ -230,6 +250,64 @@ for (const via of ['a client', 'a pool'])
         feed.left = 3;
         assert.deepEqual([await send(method, feed), await send(method, feed)], [3, 0], method);
       }
+    });
+
+    for (const [what, interceptors] of [
+      ['without interceptors', {}],
+      ['with tracing', { outer: [counting] }],
+      ['with tracing of each attempt', { inner: [counting] }],
+    ])
+      it(`may end without a row if it is an outbox that was idle when a call failed, ${what}`, async () => {
+        const { network, worker, send } = await start(via, interceptors);
+        for (const method of Object.keys(CALLS)) {
+          const outbox = createOutbox();
+          Object.assign(worker, { failures: 1, readsRows: 2 });
+          ['first', 'second'].forEach(outbox.send);
+          assert.equal(await send(method, outbox), 'FAILED_PRECONDITION');
+          network.clock.schedule(1_000, outbox.close);
+          assert.equal(await send(method, outbox), 0, method);
+        }
+      });
+
+    it('is refused if it is an outbox that was idle once, and that a later failed call has read to its end', async () => {
+      const { worker, send } = await start(via);
+      const outbox = createOutbox();
+      Object.assign(worker, { failures: 2, readsRows: 2 });
+      ['first', 'second'].forEach(outbox.send);
+      assert.equal(await send('put', outbox), 'FAILED_PRECONDITION');
+      worker.readsRows = 5;
+      const rest = feedOf(2);
+      outbox.next = async () => rest.next();
+      assert.deepEqual([await send('put', outbox), await send('put', outbox)], ['FAILED_PRECONDITION', REFUSED]);
+    });
+
+    it('is refused if it is a queue that wakes its reader soon after it was closed', async () => {
+      const { network, worker, send } = await start(via);
+      const queue = createOutbox();
+      queue.return = () => void network.clock.schedule(1, queue.close);
+      Object.assign(worker, { failures: 1, readsRows: 2 });
+      ['first', 'second'].forEach(queue.send);
+      assert.equal(await send('put', queue), 'FAILED_PRECONDITION');
+      await network.advance(10);
+      assert.equal(await send('put', queue), REFUSED);
+    });
+
+    it('does not keep its last iterator in memory', async () => {
+      const { network, send } = await start(via);
+      const iterators = [];
+      const document = {
+        [Symbol.asyncIterator]() {
+          const iterator = generate(5);
+          iterators.push(new WeakRef(iterator));
+          return iterator;
+        },
+      };
+      assert.equal(await send('put', document), 5);
+      await network.advance(60_000);
+      await setImmediate();
+      garbageCollector()();
+      assert.equal(iterators[0].deref(), undefined);
+      assert.equal(await send('put', document), 5);
     });
 
     it('may be empty after a failed call if it is a collection, which starts again', async () => {
