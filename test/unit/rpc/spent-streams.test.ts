@@ -292,6 +292,22 @@ for (const via of ['a client', 'a pool'])
       assert.equal(await send('put', queue), REFUSED);
     });
 
+    it("is refused if it is an outbox that has given its last row to the failed call's read", async () => {
+      const { network, worker, send } = await start(via);
+      const [rows, readers] = [['first', 'second'], []];
+      const outbox = {
+        next: () => (rows.length > 0 ? { value: rows.shift() } : new Promise((resolve) => readers.push(resolve))),
+        [Symbol.asyncIterator]: () => outbox,
+      };
+      Object.assign(worker, { failures: 1, readsRows: 2 });
+      assert.equal(await send('put', outbox), 'FAILED_PRECONDITION');
+      network.clock.schedule(1_000, () => {
+        readers[0]({ value: 'third' });
+        readers[1]({ done: true });
+      });
+      assert.equal(await send('put', outbox), REFUSED);
+    });
+
     it('does not keep its last iterator in memory', async () => {
       const { network, send } = await start(via);
       const iterators = [];

@@ -2,13 +2,8 @@ import type { LookupFunction, Socket } from 'node:net';
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import type { HostAddresses } from './host-addresses.ts';
 
-/** Keeps one new connection from sending a request to an address that DNS has given up. */
-export interface AddressGuard {
-  /** The option `lookup` of the socket. */
-  readonly lookup: LookupFunction;
-  /** Holds back the socket's writes. Call it before anything is written. */
-  hold(socket: Socket): void;
-}
+/** The option `lookup` of a new socket, and the function to call before the socket's first write. */
+type AddressGuard = { readonly lookup: LookupFunction; hold(socket: Socket): void };
 
 /**
  * The kernel keeps trying an address long after its lookup, and meanwhile another program can get

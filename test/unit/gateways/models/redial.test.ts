@@ -44,6 +44,13 @@ describe('a request to a model server', () => {
     assert.deepEqual([requests.length, requests[1].destroyed, call.isEnded], [2, undefined, false]);
   });
 
+  it('is not sent again once an interceptor has taken it, although that socket is still connecting', async () => {
+    const { network, requests } = start();
+    requests[0].writableFinished = true;
+    await network.advance(600_000);
+    assert.equal(requests.length, 1);
+  });
+
   it('does not dial again after it was cancelled', async () => {
     const { network, requests, call } = start();
     await call.return();
