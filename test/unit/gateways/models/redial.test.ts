@@ -12,7 +12,7 @@ function start() {
   function send() {
     const request = Object.assign(new EventEmitter(), {
       second: Math.round((network.clock.now() - startedAt) / 1_000),
-      socket: { connecting: true },
+      socket: { connecting: true, writableLength: 100 },
       destroy: () => Object.assign(request, { destroyed: true }),
     });
     requests.push(request);
@@ -46,7 +46,7 @@ describe('a request to a model server', () => {
 
   it('is not sent again once an interceptor has taken it, although that socket is still connecting', async () => {
     const { network, requests } = start();
-    requests[0].writableFinished = true;
+    requests[0].socket.writableLength = 0;
     await network.advance(600_000);
     assert.equal(requests.length, 1);
   });
