@@ -1,6 +1,7 @@
 import { readFileSync, statSync } from 'node:fs';
 import { type Command, InvalidArgumentError } from 'commander';
 import { RpcError, textOf } from '../base/errors/rpc-error.ts';
+import { viewMethod } from '../cluster/admin/admin-protocol.ts';
 import { decodeFile } from '../codegen/api/decode-file.ts';
 import { printable } from '../codegen/diagnostic.ts';
 import type { CallOptions } from '../rpc/channel.ts';
@@ -48,7 +49,13 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
     methodNames.length === 0
       ? 'no methods'
       : `${methodNames.slice(0, MAX_LISTED_METHODS).join(', ')}${methodNames.length > MAX_LISTED_METHODS ? ', …' : ''}`;
-  throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${methodListText}`));
+  const advice = (await isClusterNode(client)) ? '. To call a worker of its cluster, add --to role=worker' : '';
+  throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${methodListText}${advice}`));
+}
+
+/** Whether the server is a node of a cluster, so that `--to` can find other nodes through it. */
+export async function isClusterNode(client: Client): Promise<boolean> {
+  return !(await client.lacksMethod(viewMethod.name));
 }
 
 /** Builds the request from the command-line arguments that follow the method's name. */

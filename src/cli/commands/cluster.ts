@@ -47,6 +47,7 @@ import {
   summaryText,
 } from '../cluster-text.ts';
 import { type ConnectionFlags, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
+import { createDefinitionReader, definitionNotes, nodesWithSharedServices } from '../definition-check.ts';
 import { connectAsOperator, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
 import { ProblemFound } from '../run-command.ts';
 import { jsonText, lineText, paintForOutput, tableLines } from '../screen.ts';
@@ -318,13 +319,13 @@ export function activeNodeIds({ nodes }: ClusterStatus): readonly string[] {
   return nodes.filter(({ state }) => state === 'alive' || state === 'suspect').map(({ nodeId }) => nodeId);
 }
 
-/** Calls `ask` for each node, a few at a time. The results are in the order of `nodeIds`. */
-export async function askEach<T>(
-  nodeIds: readonly string[],
-  ask: (nodeId: string) => Promise<T>,
+/** Calls `ask` for each node, a few at a time. The results are in the order of `nodes`. */
+export async function askEach<TNode, T>(
+  nodes: readonly TNode[],
+  ask: (node: TNode) => Promise<T>,
 ): Promise<readonly T[]> {
   const responses: T[] = [];
-  const pendingNodes = [...nodeIds.entries()];
+  const pendingNodes = [...nodes.entries()];
   const askNextNodes = async (): Promise<void> => {
     for (let nextNode = pendingNodes.shift(); nextNode !== undefined; nextNode = pendingNodes.shift())
       responses[nextNode[0]] = await ask(nextNode[1]);
@@ -344,18 +345,23 @@ function watchCommand(): Command {
 }
 
 function checkCommand(): Command {
-  const jsonShapeHelp = '{"answered","asked","problems":["…"]}';
-  return operatorCommand('check', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
-    const activeIds = activeNodeIds(await client.unary(viewMethod, '', options));
+  const jsonShapeHelp = '{"answered","asked","problems":["…"],"notes":["…"]}';
+  return operatorCommand('check', { json: jsonShapeHelp }, async ({ client, options, identity, flags }) => {
+    const status = await client.unary(viewMethod, '', options);
+    const activeIds = activeNodeIds(status);
     const checkedNodes = await askEach(activeIds, (nodeId) => checkNode(client, nodeId, options));
     const problems = problemsIn(checkedNodes, Date.now());
-    const answeredCount = checkedNodes.filter((node) => node.status !== undefined).length;
-    if (flags.json) console.log(jsonText({ answered: answeredCount, asked: activeIds.length, problems }));
+    const answered = checkedNodes.filter((node) => node.status !== undefined).length;
+    const definitions = await askEach(nodesWithSharedServices(status.nodes), createDefinitionReader(identity));
+    const notes = definitionNotes(definitions);
+    if (flags.json) console.log(jsonText({ answered, asked: activeIds.length, problems, notes }));
     else {
-      console.log(
-        `${answeredCount} of ${activeIds.length} nodes answered; ${problems.length === 0 ? 'all agree' : 'problems:'}`,
-      );
+      const verdict = problems.length === 0 ? 'all agree on the members, the gossip key and the time' : 'problems:';
+      console.log(`${answered} of ${activeIds.length} nodes answered; ${verdict}`);
       for (const problem of problems) console.log(lineText(`  ${problem}`));
+      for (const note of notes) console.log(lineText(`note: ${note}`));
+      if (notes.length === 0 && definitions.length > 0)
+        console.log(`${definitions.length} nodes share a service; their definitions are compatible`);
     }
     if (problems.length > 0) throw new ProblemFound();
   })
@@ -369,7 +375,10 @@ const CHECK_HELP = `
 It reports nodes that do not respond, nodes that see another one in a different
 state (often a port that is blocked in one direction), different gossip keys,
 clocks that differ by more than a second, and certificates or their authorities
-that expire within 30 days and have less than a quarter of their time left.`;
+that expire within 30 days and have less than a quarter of their time left.
+
+It also connects to the nodes that share a service, and notes methods whose
+definitions are incompatible. A note does not change the exit code.`;
 
 /**
  * Fetches one node's view of the cluster and estimates its clock offset. A failure is returned as

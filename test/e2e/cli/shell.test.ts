@@ -73,7 +73,8 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     assert.deepEqual(failure, [1, '', 'ABORTED: GreetingService failed\n{"kind":"emptyName"}\n']);
     assert.deepEqual([nodes[0], nodes[2]], [0, '']);
     assert.match(nodes[1], /^NODE +STATE .*\ngateway +alive .*\nworker +alive .* role=worker\n\n2 alive, 0 suspect/u);
-    assert.deepEqual(check, [0, '2 of 2 nodes answered; all agree\n', '']);
+    const agreement = '2 of 2 nodes answered; all agree on the members, the gossip key and the time\n';
+    assert.deepEqual(check, [0, `${agreement}2 nodes share a service; their definitions are compatible\n`, '']);
   });
 
   it('counts as many calls of a benchmark as the server, and fails beyond a limit', async () => {
