@@ -207,6 +207,8 @@ export class TestHost implements Runtime {
   /** @internal */
   readonly cluster: typeof ClusterMembership = ClusterMembership;
   /** @internal */
+  readonly isSimulated = true;
+  /** @internal */
   readonly identity: ListenerIdentity = { cert: 'any', key: 'any', ca: 'any' };
   readonly clock: Clock;
   readonly random: Random;

@@ -55,10 +55,12 @@ export class ThreadPool {
   }
 
   /** The reason why the service is not ready, or undefined if it is ready. */
-  get notReadyReason(): 'loading' | 'stuck' | undefined {
+  get notReadyReason(): 'loading' | 'failing to load' | 'stuck' | undefined {
     const threads = [...this.#threads];
-    if (this.#chooseThread() === undefined)
-      return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
+    if (this.#chooseThread() === undefined) {
+      if (threads.some(({ stuckCalls }) => stuckCalls.length > 0)) return 'stuck';
+      return this.#failure === undefined || this.#isClosed ? 'loading' : 'failing to load';
+    }
     // A handler that awaits forever does not block its thread, but it still counts against the
     // service's concurrency limit. If such handlers use up the whole limit, no new call can run, so
     // the service is stuck.

@@ -13,6 +13,7 @@ import {
   type ThreadedOptions,
   threaded,
 } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { CELL, model } from '../../support/threaded/definition.ts';
 
@@ -207,8 +208,19 @@ describe('a threaded service', () => {
     assert.ok(second > first, 'the pause grows');
   });
 
+  it('cannot load on the test network, and the error says what to do', async (t) => {
+    const network = new TestNetwork();
+    const cells = new Int32Array(new SharedArrayBuffer(64));
+    const services = [threaded(model, MODULE, { data: cells })];
+    const options = { runtime: network.host('worker'), listen: 'worker:4001', tags: { role: 'worker' }, services };
+    const worker = await network.run(joinCluster(options));
+    t.after(() => network.run(worker.close({ graceMs: 0 }), Number.POSITIVE_INFINITY));
+    const caller = await network.run(joinCluster({ runtime: network.host('caller'), seeds: ['worker:4001'] }));
+    await assert.rejects(network.run(caller.client(model).sum([1])), /clock does not wait for threads.*a real server/);
+  });
+
   it('says why its module did not load, and tries again', async (t) => {
-    const { calls, cells, open, lines } = await serve(t, { isLoadHeld: true });
+    const { calls, cells, open, lines, server } = await serve(t, { isLoadHeld: true });
     open('failLoad');
     open('loadGate');
     await assert.rejects(calls.sum([1]), {
@@ -217,6 +229,7 @@ describe('a threaded service', () => {
       message: /module of Model failed to load/,
     });
     assert.match(lines[0] ?? '', /failed to load .*model\.ts.*no weights/);
+    assert.deepEqual(server.notReadyReasons, ['Model is failing to load']);
     Atomics.store(cells, CELL.failLoad, 0);
     await until(() => calls.sum([1]).then(Boolean, () => false));
   });

@@ -50,6 +50,8 @@ export interface NodeSource {
    * logger for ejections and for filters that throw. @internal
    */
   readonly runtime?: {
+    /** See `Runtime.isSimulated`. @internal */
+    readonly isSimulated?: true;
     readonly random: Random;
     readonly clock?: Pick<Clock, 'now'>;
     readonly logger?: Pick<Logger, 'info' | 'warn'>;
