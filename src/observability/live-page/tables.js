@@ -11,7 +11,7 @@ export function methodTable(methods) {
     <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th></tr></thead>
     <tbody>${sortedMethods.map(
       (rate) => html`<tr>
-        <th scope="row">${rate.method}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
+        <th scope="row">${rate.method.split(/(?=\.)/).map((part) => html`<wbr>${part}`)}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
         <td class="extra">${durationTextOf(rate, rate.p50Ms)}</td><td>${durationTextOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
       </tr>`,
     )}</tbody>
