@@ -27,7 +27,7 @@ describe('a project made by rpcnet init', () => {
         'git clone URL rpcnet && cd rpcnet',
         'npm ci && npm run demo',
         'npx rpcnet init ../hello',
-        'cd ../hello && npm start',
+        'cd ../hello && npm run dev',
         "curl 'http://127.0.0.1:8080/greet?name=Ada'",
         'npm test',
       ],
@@ -41,7 +41,7 @@ describe('a project made by rpcnet init', () => {
     );
     assert.match(
       await project.run('npx rpcnet init hello --no-install'),
-      /Next:\n {2}cd hello\n {2}npm install\n {2}npm start\n$/,
+      /Next:\n {2}cd hello\n {2}npm install\n {2}npm run dev\n$/,
     );
     assert.equal(await dependencyOf('hello'), `^${version}`);
     const { program, url } = await start('hello', 'npm start');

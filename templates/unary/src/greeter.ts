@@ -1,6 +1,8 @@
 import type { GreetingHandler } from './generated/greeting/index.ts';
 
-/** What a worker does. */
+/** Implements the service. Each worker runs its own handler. */
 export function greeter(workerId: string): GreetingHandler {
-  return { greet: (name) => `Hello, ${name}! This is ${workerId}.` };
+  return {
+    greet: (name) => `Hello, ${name}! This is ${workerId}.`,
+  };
 }

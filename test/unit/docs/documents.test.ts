@@ -38,7 +38,8 @@ describe('every document', () => {
     });
 
     test(`${path} names only npm scripts that exist`, () => {
-      const { scripts } = JSON.parse(readDocument('package.json')) as { scripts: Record<string, string> };
+      const scriptsOf = (folder: string) => JSON.parse(readDocument(`${folder}/package.json`)).scripts;
+      const scripts = { ...scriptsOf('.'), ...scriptsOf('templates/shared') };
       const named = [...readDocument(path).matchAll(/npm run ([\w:]+)/g)].map((match) => match[1] ?? '');
       assert.deepEqual(
         named.filter((name) => !(name in scripts)),
