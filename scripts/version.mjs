@@ -11,7 +11,7 @@ const PLACES = [
     'a section "## Unreleased" with the notes of this version',
   ],
   ['src/base/util/version.ts', /(?<=VERSION = ')[^']+/, 'the constant VERSION'],
-  ['docs/getting-started.md', /(?<=rpcnet-)\d[\w.-]*(?=\.tgz)/g, 'the name of the tarball'],
+  ['docs/how-to/install.md', /(?<=rpcnet-)\d[\w.-]*(?=\.tgz)/g, 'the name of the tarball'],
   ['examples/embedding-pool/package-lock.json', /(?<="name": "rpcnet",\s+"version": ")[^"]+/, 'the version of rpcnet'],
 ];
 

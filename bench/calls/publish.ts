@@ -1,4 +1,4 @@
-// Writes the results of the last `npm run bench` into docs/performance.md, and draws its chart: npm run bench -- publish
+// Writes the results of the last `npm run bench` into docs/reference/performance.md, and draws its chart: npm run bench -- publish
 import { readFileSync, writeFileSync } from 'node:fs';
 import { formatRate, formatTable } from '../shared/format.ts';
 import { updatePage } from '../shared/update-page.ts';
@@ -23,7 +23,11 @@ const rows = libraries.map(({ name, medians }) => [
   ),
 ]);
 const about = `Per second, on ${machine.cores} shared cores with Node.js ${machine.node}, ${date.slice(0, 10)}.`;
-updatePage('docs/performance.md', 'npm run bench -- publish', `${about}\n\n${formatTable(['', ...head], rows)}`);
+updatePage(
+  'docs/reference/performance.md',
+  'npm run bench -- publish',
+  `${about}\n\n${formatTable(['', ...head], rows)}`,
+);
 
 const shown = pointName({ shape: 'unary', inFlight: 64 });
 const charted = libraries.filter(({ name }) => !name.startsWith('RpcNet on TLS'));

@@ -11,7 +11,7 @@ export function watchHeap(
   limitBytes: number,
   option: string,
 ): ((bufferedBytes: number) => void) | undefined {
-  // A quarter of the heap, rounded down to a power of two. `docs/limits.md` has the measurements.
+  // A quarter of the heap, rounded down to a power of two. `docs/reference/limits.md` has the measurements.
   const advisedMib = Math.max(MIN_MIB, 2 ** Math.floor(Math.log2(heapLimitBytes / 4 / MIB)));
   if (limitBytes <= Math.max(heapLimitBytes / 2, advisedMib * MIB)) return undefined;
   const message = `buffered messages could soon fill this process's heap of ${Math.round(heapLimitBytes / MIB)} MiB and crash it: set ${option} to ${advisedMib * MIB} (${advisedMib} MiB), or give the process more memory`;

@@ -4,9 +4,9 @@ import { freePorts } from '../support/free-ports.ts';
 import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { ReadmeProject } from './readme-project.ts';
 
-const gettingStarted = readDocument('docs/getting-started.md');
+const gettingStarted = readDocument('docs/how-to/install.md');
 const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');
-const single = sectionOf(readDocument('docs/server-and-client.md'), 'A server and a client');
+const single = sectionOf(readDocument('docs/how-to/server-and-client.md'), 'A server and a client');
 const cluster = sectionOf(gettingStarted, 'A cluster');
 const outside = sectionOf(gettingStarted, 'Call from outside the cluster');
 const files = printedFiles(setup + cluster + outside + single);
@@ -21,7 +21,7 @@ before(async () => {
 
 after(() => project.close());
 
-describe('the programs of docs/getting-started.md and docs/server-and-client.md', () => {
+describe('the programs of docs/how-to/install.md and docs/how-to/server-and-client.md', () => {
   const commands = printedCommands(setup);
   /** The ports that the page prints may be in use here: others stand in for them, in the programs and in what they print. */
   let onFreePorts: (text: string) => string;
@@ -86,7 +86,7 @@ describe('the programs of docs/getting-started.md and docs/server-and-client.md'
   });
 
   test('also go without the generator', async () => {
-    const document = readDocument('docs/without-generator.md');
+    const document = readDocument('docs/how-to/without-generator.md');
     await project.install('zod');
     for (const [path, text] of Object.entries(printedFiles(document))) await project.write(path, onFreePorts(text));
     const serving = project.start('npx tsx server.ts');

@@ -7,8 +7,8 @@ import { GreetingClient, greetingService } from '../../examples/greeting/generat
 import { printedCommands, readDocument, sectionOf, tableRows } from '../unit/docs/markdown.ts';
 import { ReadmeProject, type RunningProgram } from './readme-project.ts';
 
-const commandLine = readDocument('docs/command-line.md');
-const pages = readDocument('docs/operating.md') + commandLine + readDocument('docs/troubleshooting.md');
+const commandLine = readDocument('docs/reference/command-line.md');
+const pages = readDocument('docs/how-to/operating.md') + commandLine + readDocument('docs/how-to/troubleshooting.md');
 
 describe('the commands of the guide for operators, beside a cluster under load', () => {
   let project: ReadmeProject;

@@ -9,20 +9,20 @@ import { ReadmeProject, type RunningProgram } from './readme-project.ts';
 const CERTS = 'npx rpcnet certs';
 const GENERATE = `${CERTS} && npx rpcnet-gen --input . --output generated`;
 /** The tutorial's other way to a certificate. */
-const OPENSSL = codeBlocks(readDocument('docs/tutorial.md'), 'sh')[0] ?? '';
+const OPENSSL = codeBlocks(readDocument('docs/how-to/tutorial.md'), 'sh')[0] ?? '';
 
 describe('a reader who follows a page word by word sees what it shows', { concurrency: 2 }, () => {
   for (const [page, preparation, program] of [
-    ['docs/tutorial.md', 'true'],
-    ['docs/tutorial.md', OPENSSL, 'openssl'],
-    ['docs/streams.md', CERTS],
-    ['docs/microservices.md', CERTS],
-    ['docs/state.md', CERTS],
-    ['docs/threads.md', CERTS],
-    ['docs/membership.md', 'true'],
-    ['docs/http.md', GENERATE, 'curl'],
-    ['docs/interceptors.md', GENERATE],
-    ['docs/limits.md', GENERATE],
+    ['docs/how-to/tutorial.md', 'true'],
+    ['docs/how-to/tutorial.md', OPENSSL, 'openssl'],
+    ['docs/how-to/streams.md', CERTS],
+    ['docs/how-to/microservices.md', CERTS],
+    ['docs/how-to/state.md', CERTS],
+    ['docs/how-to/threads.md', CERTS],
+    ['docs/how-to/membership.md', 'true'],
+    ['docs/how-to/http.md', GENERATE, 'curl'],
+    ['docs/how-to/interceptors.md', GENERATE],
+    ['docs/reference/limits.md', GENERATE],
   ] as const) {
     const skip =
       program !== undefined && spawnSync(program, ['--help']).error !== undefined && `${program} is not installed`;

@@ -5,7 +5,7 @@ import { generatorProject } from '../support/generator-project.ts';
 import { readDocument } from '../unit/docs/markdown.ts';
 
 const VERSIONED = [
-  'docs/getting-started.md',
+  'docs/how-to/install.md',
   'examples/embedding-pool/package-lock.json',
   'package-lock.json',
   'package.json',

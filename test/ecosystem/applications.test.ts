@@ -1,4 +1,4 @@
-// Runs the programs of docs/applications.md with the packed package and the real frameworks.
+// Runs the programs of docs/how-to/applications.md with the packed package and the real frameworks.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -16,7 +16,7 @@ import { packInto } from '../support/packed-package.ts';
 import { codeBlocks, printedCommands, REPOSITORY, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { needs, shell, TOOLS } from './shell.ts';
 
-const PAGE = 'docs/applications.md';
+const PAGE = 'docs/how-to/applications.md';
 const PATIENCE_MS = 120_000;
 /** Its answer takes six seconds. */
 const PROMPT = 'Why is the sky blue?';
@@ -222,7 +222,7 @@ async function writeProject(): Promise<void> {
   };
   for (const [path, code] of Object.entries(files))
     writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
-  const secrets = sectionOf(readDocument('docs/certificates.md'), 'Certificates from the environment');
+  const secrets = sectionOf(readDocument('docs/how-to/certificates.md'), 'Certificates from the environment');
   const [certify, ...variables] = String(codeBlocks(secrets, 'sh')[0]).trim().split('\n');
   exportSecrets = variables.join(' && ');
   await project.run(`ln -s ${TOOLS}/express ${TOOLS}/@nestjs ${TOOLS}/p-map node_modules`);

@@ -97,9 +97,9 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
         request.user = request.headers.user && { id: request.headers.user };
       });
       const { getRequestListener } = tool('@hono/node-server');
-      ${snippetOf('docs/http.md', 'Frameworks')}
+      ${snippetOf('docs/how-to/http.md', 'Frameworks')}
       const pino = () => fastify.log;
-      ${snippetOf('docs/operating.md', 'Logs')}
+      ${snippetOf('docs/how-to/operating.md', 'Logs')}
       logger.warn('through pino', { field: 1 });
       await once(hono.listen(0, '127.0.0.1'), 'listening');
       const urls = ['http://127.0.0.1:' + hono.address().port, await fastify.listen({ host: '127.0.0.1', port: 0 })];
@@ -121,7 +121,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     const printed = runSnippet(`
       import { greet } from './dist/pool.js';
       const pino = () => tool('pino')({ level: 'debug' });
-      ${snippetOf('docs/operating.md', 'Logs')}
+      ${snippetOf('docs/how-to/operating.md', 'Logs')}
       await greet({ logger });
       const { createLogger, transports } = tool('winston');
       await greet({ logger: createLogger({ level: 'debug', transports: [new transports.Console()] }) });`);
@@ -140,7 +140,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
   Deno: () => assert.throws(() => run(`${TOOLS}/.bin/deno run --allow-all dist/auto.js`), /Use Node\.js or Bun/),
 };
 
-describe('a project that the packed package has made does what docs/compatibility.md says', () => {
+describe('a project that the packed package has made does what docs/reference/compatibility.md says', () => {
   before(() => {
     packInto(home);
     shell(
@@ -159,7 +159,9 @@ describe('a project that the packed package has made does what docs/compatibilit
     );
   });
 
-  const names = tableRows(sectionOf(readDocument('docs/compatibility.md'), 'Tools')).map(([name = '']) => name);
+  const names = tableRows(sectionOf(readDocument('docs/reference/compatibility.md'), 'Tools')).map(
+    ([name = '']) => name,
+  );
   for (const name of names.slice(1)) it(name, ROWS[name] ?? (() => assert.fail('this row has no test')));
 });
 

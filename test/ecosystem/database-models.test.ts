@@ -117,7 +117,7 @@ describe('database models', () => {
       }),
       'db/src/schema.ts': SCHEMA,
       'app/src/schema.ts': "export * from '@shop/db';",
-      'app/src/user.rpc.ts': codeBlocks(readDocument('docs/types.md'), 'ts').find((text) =>
+      'app/src/user.rpc.ts': codeBlocks(readDocument('docs/reference/types.md'), 'ts').find((text) =>
         text.includes('$inferSelect'),
       ),
       'app/src/blog.rpc.ts': DEFINITION,

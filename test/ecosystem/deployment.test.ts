@@ -43,7 +43,7 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     // The mode that a strict umask gives.
     shell(`${RPCNET} init . --template stream --no-install && chmod 600 package.json`, project);
     shell('npm install --package-lock-only --no-audit --prefer-offline', project);
-    const ofCallers = codeBlocks(readDocument('docs/certificates.md'), 'yaml');
+    const ofCallers = codeBlocks(readDocument('docs/how-to/certificates.md'), 'yaml');
     secrets = issueSecrets(
       [recipe, ...ofCallers, namedCertificate('worker-1'), namedCertificate('door')].join('\n---\n'),
     );
@@ -244,7 +244,7 @@ function operate(secret: string, command: string): Promise<string> {
 
 /** A `Certificate` with only the fields that the manual gives. */
 function namedCertificate(name: string): string {
-  const line = /\*\*cert-manager:.*/.exec(readDocument('docs/certificates.md'))?.[0] ?? '';
+  const line = /\*\*cert-manager:.*/.exec(readDocument('docs/how-to/certificates.md'))?.[0] ?? '';
   const fields = Array.from(line.replace('worker-1', name).matchAll(/`(.+?)`/g), ([, field]) => field).join(', ');
   return `{ kind: Certificate, metadata: { name: ${name} }, spec: { secretName: ${name}, issuerRef: { name: cluster }, ${fields} } }`;
 }

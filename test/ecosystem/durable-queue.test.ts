@@ -18,7 +18,7 @@ interface Queue {
 }
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const RECIPE = printedFiles(readDocument('docs/bullmq.md'));
+const RECIPE = printedFiles(readDocument('docs/how-to/bullmq.md'));
 
 /** Prints its address and then each key that it starts. Its calls end once it has read a line. */
 const WORKER = `import { once } from 'node:events';

@@ -18,7 +18,7 @@ import { MockModelServer, readEvents, TOKENS } from '../support/mock-model-serve
 import { codeBlocks, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { needs } from './shell.ts';
 
-const [BLOCK = ''] = codeBlocks(sectionOf(readDocument('docs/deployment.md'), 'Behind a proxy'), 'nginx');
+const [BLOCK = ''] = codeBlocks(sectionOf(readDocument('docs/how-to/deployment.md'), 'Behind a proxy'), 'nginx');
 const FILE = Buffer.alloc(30_000_000);
 const { ca, node: identity } = await createDevelopmentCertificates();
 const media = defineService('Media', {

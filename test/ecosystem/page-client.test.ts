@@ -1,4 +1,4 @@
-// The pages of the README and of docs/browser.md with the packed package: Vite builds each page, and
+// The pages of the README and of docs/how-to/browser.md with the packed package: Vite builds each page, and
 // Chromium opens it behind nginx with two gateways and two workers.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
@@ -85,7 +85,7 @@ async function readWithKills({ url, page, gateways, workers }, path, [firstText,
 const PRINT_START = "console.log('streams', String(Date.now()))";
 
 function filesOfBrowserPage(routeOptions = '{}') {
-  const editable = editableFilesOf('docs/browser.md');
+  const editable = editableFilesOf('docs/how-to/browser.md');
   editable.change('api.ts', 'generate: true', `generate: () => (${PRINT_START}, ${routeOptions})`);
   editable.change('worker.ts', 'const words', `${PRINT_START}; const words`);
   return editable;
@@ -98,14 +98,17 @@ describe('a page whose worker and then whose gateway are killed', NEEDS_PROGRAMS
     files.set('page.ts', codeBlocks(sectionOf(readDocument('README.md'), 'Types and streams in a web page'), 'ts')[0]);
     files.set('worker.ts', files.get('model.ts'));
     change('worker.ts', 'const rest', `${PRINT_START}; const rest`);
-    // The README leaves the gateway to docs/browser.md.
-    files.set('api.ts', editableFilesOf('docs/browser.md').files.get('api.ts').replaceAll('inference', 'completion'));
+    // The README leaves the gateway to docs/how-to/browser.md.
+    files.set(
+      'api.ts',
+      editableFilesOf('docs/how-to/browser.md').files.get('api.ts').replaceAll('inference', 'completion'),
+    );
     change('api.ts', 'complete: true,\n  generate: true', `complete: () => (${PRINT_START}, {})`);
     const text = await readWithKills(await startSite(t, editable), '/', ['You a', 'You asked: Why']);
     assert.equal(text, 'You asked: Why is the sky blue?END');
   });
 
-  it('shows every word once, with the code of docs/browser.md', async (t) => {
+  it('shows every word once, with the code of docs/how-to/browser.md', async (t) => {
     const site = await startSite(t, filesOfBrowserPage());
     assert.equal(await readWithKills(site, `/?prompt=${WORDS}`, ['w2 ', 'w15 ']), `You said: ${WORDS} END`);
     assert.equal(await site.page.title(), `You said: ${WORDS}`);
@@ -138,7 +141,7 @@ describe('a call of a page', NEEDS_PROGRAMS, () => {
 
 /** The location of the manual's block, in front of two gateways. */
 function nginxConfig(port: number, gateways: readonly string[]): string {
-  const [block] = codeBlocks(sectionOf(readDocument('docs/deployment.md'), 'Behind a proxy'), 'nginx');
+  const [block] = codeBlocks(sectionOf(readDocument('docs/how-to/deployment.md'), 'Behind a proxy'), 'nginx');
   const location = /location \/ (\{[^}]*\})/.exec(block)[1].replace('127.0.0.1:8080', 'gateways');
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`);
   return `daemon off; master_process off; pid pid; events {}

@@ -37,9 +37,9 @@ const PROGRAM = `
   console.log((await network.run(client.complete(request).next())).value.model, await network.run(client.embed(['ab'])));
   await network.run(client.embed(['a', 'b', 5 as never])).catch((error) => console.log(error.message));`;
 
-describe('the definition of docs/types.md, with the types of the openai package', () => {
+describe('the definition of docs/reference/types.md, with the types of the openai package', () => {
   it('compiles and runs', async () => {
-    const document = readDocument('docs/types.md');
+    const document = readDocument('docs/reference/types.md');
     const [definition = ''] = codeBlocks(document, 'ts');
     const cwd = generatorProject({
       'package.json': '{ "type": "module" }',

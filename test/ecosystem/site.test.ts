@@ -33,8 +33,8 @@ describe('the site of the guide', needs('chromium'), () => {
     await page.goto('/', { waitUntil: 'networkidle' });
     await page.getByRole('button', { name: 'Search' }).click();
     await page.getByRole('searchbox').fill('hedging');
-    await page.locator('a[href="/docs/retries.html#hedging"]').first().click();
-    await page.waitForURL('/docs/retries.html#hedging');
+    await page.locator('a[href="/docs/reference/retries.html#hedging"]').first().click();
+    await page.waitForURL('/docs/reference/retries.html#hedging');
   });
 
   for (const [term, path] of [
@@ -63,10 +63,8 @@ describe('the site of the guide', needs('chromium'), () => {
     )) {
       const path = `docs/${file.slice(0, -3)}`;
       await page.goto(`/${path}.html`);
-      // A page that only points to its successor exists for old links, and belongs in no menu.
-      const hasMoved = (await page.title()).startsWith('This page has moved');
       const menuEntries = await page.locator(`.VPSidebar a[href="/${path}.html"]`).count();
-      assert.equal(menuEntries > 0, !hasMoved, `${path} has ${menuEntries} entries in the menu`);
+      assert.ok(menuEntries > 0, `${path} is not in the menu`);
       assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, path);
     }
     assert.deepEqual(errors, []);

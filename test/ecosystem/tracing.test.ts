@@ -17,7 +17,7 @@ const PACKAGES = [
   '@opentelemetry/exporter-metrics-otlp-proto@0.302.0',
   '@sentry/node@11.27.0',
 ];
-const page = readDocument('docs/operating.md');
+const page = readDocument('docs/how-to/operating.md');
 const project = generatorProject({
   'package.json': '{ "type": "module" }',
   'telemetry.mjs': codeBlocks(sectionOf(page, 'Traces'), 'js')[0],

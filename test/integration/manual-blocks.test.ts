@@ -1,4 +1,4 @@
-// Compiles every TypeScript block of the README and the guide as a reader would paste it. `RPCNET_PAGES=workers,http` chooses pages.
+// Compiles every TypeScript block of the README and the manual as a reader would paste it. `RPCNET_PAGES=workers,http` chooses pages.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs';
@@ -11,10 +11,12 @@ import { generatorProject, writeIn } from '../support/generator-project.ts';
 import { filesOf } from '../support/manual-files.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 
-const guide = readdirSync(join(REPOSITORY, 'docs')).filter((name) => name.endsWith('.md'));
+const manual = readdirSync(join(REPOSITORY, 'docs'), { recursive: true }).filter(
+  (name) => name.endsWith('.md') && !name.startsWith('internals'),
+);
 const chosen = process.env.RPCNET_PAGES?.split(',');
-const pages = ['README.md', 'site/index.md', ...guide.map((name) => `docs/${name}`)].filter(
-  (page) => chosen?.includes(nameOf(page)) ?? true,
+const pages = ['README.md', 'site/index.md', ...manual.map((name) => `docs/${name}`)].filter(
+  (page) => chosen?.includes(basename(page, '.md')) ?? true,
 );
 
 describe('the code blocks of the manual', () => {
@@ -83,8 +85,9 @@ function maxColumns(language: string, line: string): number {
   return isOutput && /\S {2,}\S/.test(line) ? 100 : 77;
 }
 
+/** The folder for a page's files. */
 function nameOf(page: string): string {
-  return basename(page, '.md');
+  return page.slice(0, -'.md'.length).replaceAll('/', '-');
 }
 
 /** The imported packages that `npm ci` does not install. test/ecosystem runs their recipes. */
@@ -121,7 +124,7 @@ const TSCONFIG = {
     allowImportingTsExtensions: true,
     // As in projects of NestJS and Next.js.
     experimentalDecorators: true,
-    paths: { '@/*': ['./applications/*.ts', './applications/*/index.ts'] },
+    paths: { '@/*': ['./docs-how-to-applications/*.ts', './docs-how-to-applications/*/index.ts'] },
   },
   // They need the types of React: `next build` checks them in test/ecosystem.
   exclude: ['node_modules', '**/*.tsx'],

@@ -7,8 +7,8 @@ import { compile, compiledProject } from '../../support/compiled-project.ts';
 import { definitionOf, generatorProject, rpcnetGen } from '../../support/generator-project.ts';
 import { codeBlocks, REPOSITORY, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
-const document = readDocument('docs/generator.md');
-const types = readDocument('docs/types.md');
+const document = readDocument('docs/reference/generator.md');
+const types = readDocument('docs/reference/types.md');
 // The definitions with the types of packages are tried in test/ecosystem.
 const blocks = [
   ...codeBlocks(document, 'ts'),
@@ -28,7 +28,7 @@ test('every definition of the documentation generates code that compiles', async
 });
 
 test('a program without the generator compiles, also when it has moved to the generator', async () => {
-  const own = codeBlocks(readDocument('docs/without-generator.md'), 'ts');
+  const own = codeBlocks(readDocument('docs/how-to/without-generator.md'), 'ts');
   const [greeting = '', server = '', client = ''] = own;
   const definition = own.at(-1) ?? '';
   const moved = (program: string): string =>

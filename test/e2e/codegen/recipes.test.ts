@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { definitionOf, generatorProject, writeIn } from '../../support/generator-project.ts';
 import { codeBlocks, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
-const document = readDocument('docs/generator.md');
+const document = readDocument('docs/reference/generator.md');
 
 /** The first block of a section in a language, as it stands in the document. */
 function blockOf(heading: string, language: string): string {

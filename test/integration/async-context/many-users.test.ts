@@ -1,4 +1,4 @@
-// Checks each row of the table in docs/async-context.md, with 24 users at once on real sockets.
+// Checks each row of the table in docs/reference/async-context.md, with 24 users at once on real sockets.
 
 import assert from 'node:assert/strict';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';

@@ -1,4 +1,4 @@
-// The promise of docs/changing-a-service.md: if --check-breaking passes, old and new programs do not
+// The promise of docs/how-to/changing-a-service.md: if --check-breaking passes, old and new programs do not
 // silently misread each other's data.
 // More seeds: RPCNET_SIM_SEEDS=2000 npm run test:group -- sim changed-definitions. One seed: RPCNET_SIM_SEED=17.
 import assert from 'node:assert/strict';

@@ -136,7 +136,7 @@ function planLeaving({ process, leaveMs }: Call, stream: AsyncGenerator<unknown,
   return () => hasLeft;
 }
 
-/** As in docs/files.md, a duplex call resumes with the same source, and its handler skips what the caller has. */
+/** As in docs/how-to/files.md, a duplex call resumes with the same source, and its handler skips what the caller has. */
 function resumeOptions(call: Call): object {
   function rest(request: object, index: number): object {
     if (call.kind === 'download') return createMessage(call.id, index, call.requestBytes);

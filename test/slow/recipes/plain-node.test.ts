@@ -7,10 +7,12 @@ import { HAS_QUIC } from '../../support/transport-by-name.ts';
 import { codeBlocks, printedFiles, readDocument, sectionOf } from '../../unit/docs/markdown.ts';
 
 const [GENERATE, RUN] = codeBlocks(
-  sectionOf(readDocument('docs/development.md'), 'Running without tsx'),
+  sectionOf(readDocument('docs/how-to/development.md'), 'Running without tsx'),
   'sh',
 )[0].split('\n');
-const RESTRICTED = codeBlocks(readDocument('docs/deployment.md'), 'sh').find((block) => block.includes('--permission'));
+const RESTRICTED = codeBlocks(readDocument('docs/how-to/deployment.md'), 'sh').find((block) =>
+  block.includes('--permission'),
+);
 const NET_FLAG = Number.parseInt(process.versions.node, 10) >= 25 ? '--allow-net ' : '';
 
 describe('a pool on plain Node.js', { skip: !process.features.typescript && 'needs Node.js 22.18 or newer' }, () => {

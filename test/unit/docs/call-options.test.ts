@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-describe('docs/call-options.md', () => {
+describe('docs/reference/call-options.md', () => {
   it('lists every public option of a call, and no other', () => {
-    const [, ...rows] = tableRows(sectionOf(readDocument('docs/call-options.md'), 'Options'));
+    const [, ...rows] = tableRows(sectionOf(readDocument('docs/reference/call-options.md'), 'Options'));
     const listed = rows.map(([name = '']) => name.replaceAll('`', ''));
     assert.deepEqual(listed.sort(), ['CallOptions', 'StreamOptions'].flatMap(publicMembersOf).sort());
   });

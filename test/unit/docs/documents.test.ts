@@ -50,15 +50,13 @@ describe('every document', () => {
     });
   }
 
-  test('is linked from the README, or from the index of the internals, unless it has moved', () => {
+  test('is linked from the README, or from the index of the internals', () => {
     const readme = readDocument('README.md');
     const index = readDocument('docs/internals/README.md');
     assert.deepEqual(
-      inDocs
-        .filter((name) => !hasMoved(name))
-        .filter((name) =>
-          isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
-        ),
+      inDocs.filter((name) =>
+        isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
+      ),
       [],
     );
   });
@@ -135,11 +133,6 @@ describe('the glossary', () => {
     );
   });
 });
-
-/** A page that has moved stays as a pointer, so that old links keep working. */
-function hasMoved(name: string): boolean {
-  return readDocument(`docs/${name}`).startsWith('# This page has moved\n');
-}
 
 function isInternal(name: string): boolean {
   return name.startsWith('internals/') && name !== 'internals/README.md';

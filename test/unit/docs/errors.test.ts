@@ -4,8 +4,8 @@ import { ERROR_CODES, type ErrorCode } from '../../../src/base/errors/codes.ts';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-describe('docs/errors.md', () => {
-  const rows = tableRows(sectionOf(readDocument('docs/errors.md'), 'Codes')).slice(1);
+describe('docs/reference/errors.md', () => {
+  const rows = tableRows(sectionOf(readDocument('docs/reference/errors.md'), 'Codes')).slice(1);
 
   test('lists every code in the order of its number', () => {
     assert.deepEqual(

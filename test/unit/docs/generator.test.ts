@@ -5,7 +5,7 @@ import { CONFIG_KEYS, CONFIG_NAMES } from '../../../src/codegen/api/config-file.
 import { definitionOf, generatorProject, rpcnetGen } from '../../support/generator-project.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/generator.md');
+const document = readDocument('docs/reference/generator.md');
 
 /** The first cells of a section's tables, without the marks around code. */
 function firstCells(heading: string, page = document): string[] {
@@ -18,7 +18,7 @@ function flagsOfCommand(): string[] {
   return [...options.map(({ flags }) => flags), '-h, --help', '-V, --version'];
 }
 
-describe('docs/generator.md', () => {
+describe('docs/reference/generator.md', () => {
   test('has every flag of the command, in its order, and no other', () => {
     const written = firstCells('Command line').filter((cell) => cell.startsWith('-'));
     assert.deepEqual(written, flagsOfCommand());

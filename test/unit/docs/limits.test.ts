@@ -5,9 +5,9 @@ import { resolveServerOptions } from '../../../src/rpc/server/server-options.ts'
 import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../../../src/rpc/wire/frame.ts';
 import { readDocument, sectionOf } from './markdown.ts';
 
-const document = readDocument('docs/limits.md');
+const document = readDocument('docs/reference/limits.md');
 
-describe('the table of docs/limits.md', () => {
+describe('the table of docs/reference/limits.md', () => {
   const server = resolveServerOptions({ cert: 'cert', key: 'key' });
   // A client serves no calls: `maxCalls` is no option of it.
   const { maxCalls: _, ...client } = resolveClientOptions({});
@@ -30,7 +30,7 @@ describe('the table of docs/limits.md', () => {
   });
 });
 
-test('docs/limits.md has the default of the retry hint', () => {
+test('docs/reference/limits.md has the default of the retry hint', () => {
   const { overloadRetryAfterMs } = resolveServerOptions({ cert: 'cert', key: 'key' });
   assert.ok(sectionOf(document, 'Overload').includes(`\`tuning.overloadRetryAfterMs\` (${overloadRetryAfterMs})`));
 });

@@ -6,10 +6,10 @@ import { OWN_OPTIONS } from '../../../src/node/join-cluster.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/membership.md');
+const document = readDocument('docs/how-to/membership.md');
 const details = readDocument('docs/internals/membership.md');
 
-describe('docs/membership.md', () => {
+describe('docs/how-to/membership.md', () => {
   test('lists the options of joinCluster, and in a second table those of enableCluster', () => {
     const [, ...rows] = tableRows(sectionOf(document, 'Options'));
     const names = rows.map(([name = '']) => name.replaceAll('`', ''));

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { codeBlocks, readDocument, sectionOf } from './markdown.ts';
 
-describe('"Traces" in docs/operating.md', () => {
-  const section = sectionOf(readDocument('docs/operating.md'), 'Traces');
+describe('"Traces" in docs/how-to/operating.md', () => {
+  const section = sectionOf(readDocument('docs/how-to/operating.md'), 'Traces');
 
   test('shows the example', () => {
     assert.deepEqual(codeBlocks(section, 'js'), [readDocument('examples/telemetry/telemetry.ts')]);

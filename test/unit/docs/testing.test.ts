@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { codeBlocks, readDocument, sectionOf } from './markdown.ts';
 
-test('the example of docs/testing.md is the test of a new project, which e2e/readme runs', () => {
+test('the example of docs/how-to/testing.md is the test of a new project, which e2e/readme runs', () => {
   assert.deepEqual(
-    codeBlocks(sectionOf(readDocument('docs/testing.md'), 'A first test'), 'ts').map(unwrapped),
+    codeBlocks(sectionOf(readDocument('docs/how-to/testing.md'), 'A first test'), 'ts').map(unwrapped),
     ['greeter', 'greeting.test'].map((name) => unwrapped(readDocument(`templates/unary/src/${name}.ts`))),
   );
 });

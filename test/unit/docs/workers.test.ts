@@ -3,9 +3,9 @@ import { describe, test } from 'node:test';
 import type { ClusterClientOptions, StrategyName, WorkerEvent, WorkerRegistryOptions } from '../../../src/cluster.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/workers.md');
+const document = readDocument('docs/how-to/workers.md');
 
-describe('docs/workers.md', () => {
+describe('docs/how-to/workers.md', () => {
   test('lists every strategy', () => {
     const names: Record<StrategyName, true> = {
       leastConnections: true,

@@ -1,4 +1,4 @@
-// The rows about workers in the table of docs/failures.md, and streams that are only quiet.
+// The rows about workers in the table of docs/reference/failures.md, and streams that are only quiet.
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';

@@ -179,7 +179,7 @@ const MODEL_SCENARIOS = [
 
 describe('the reasons', () => {
   it('are those of the table in the manual, with the same sentences', () => {
-    const rows = tableRows(sectionOf(readDocument('docs/troubleshooting.md'), 'The reasons'));
+    const rows = tableRows(sectionOf(readDocument('docs/how-to/troubleshooting.md'), 'The reasons'));
     const documented = rows.filter(([name]) => name.startsWith('`')).map(([name, text]) => [name.slice(1, -1), text]);
     assert.deepEqual(documented, Object.entries(REASONS));
   });

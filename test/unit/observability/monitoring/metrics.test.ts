@@ -14,9 +14,9 @@ import { TestCluster } from '../../../support/test-cluster.ts';
 import { missingRows, readDocument, sectionOf, tableRows } from '../../docs/markdown.ts';
 
 describe('the metrics of a node', () => {
-  it('have the names, types and labels of docs/metrics.md', async () => {
+  it('have the names, types and labels of docs/reference/metrics.md', async () => {
     const text = (await textOfBusyNode()) + (await textOfPool()) + (await modelAndCertificateMetrics());
-    const section = sectionOf(readDocument('docs/metrics.md'), 'All metrics');
+    const section = sectionOf(readDocument('docs/reference/metrics.md'), 'All metrics');
     const documented = tableRows(section).slice(1);
     const expected = METRICS.map((metric) => [metric.name, `${metric.kind}, ${metric.unit}`]);
     assert.deepEqual(missingRows(section, expected), []);
