@@ -93,7 +93,7 @@ function filesOfBrowserPage(routeOptions = '{}') {
 
 describe('a page whose worker and then whose gateway are killed', NEEDS_PROGRAMS, () => {
   it('shows every letter once, with the code of the README and a plain route', async (t) => {
-    const editable = editableFilesOf('README.md');
+    const editable = editableFilesOf('docs/how-to/resuming.md');
     const { files, change } = editable;
     files.set('page.ts', codeBlocks(sectionOf(readDocument('README.md'), 'Types and streams in a web page'), 'ts')[0]);
     files.set('worker.ts', files.get('model.ts'));

@@ -189,8 +189,8 @@ describe('the pool of the README', () => {
   });
 
   /** Saves the files of a section and runs its commands, except for the last one, which it returns as `caller`. */
-  async function paste(heading: string): Promise<{ readonly workers: RunningProgram[]; readonly caller: string }> {
-    const section = withPorts(sectionOf(readme, heading));
+  async function paste(text: string): Promise<{ readonly workers: RunningProgram[]; readonly caller: string }> {
+    const section = withPorts(text);
     for (const [path, text] of Object.entries(printedFiles(section))) await project.write(`pool/${path}`, text);
     const lines = String(codeBlocks(section, 'sh')[0]).trim().split('\n');
     const starts = String(lines.pop())
@@ -211,13 +211,13 @@ describe('the pool of the README', () => {
   }
 
   test('answers a plain call as pasted', async () => {
-    const { caller } = await paste('A pool of workers');
+    const { caller } = await paste(sectionOf(readme, 'A pool of workers'));
     await twoWorkersOf('greeting');
     assert.equal(await project.run(caller), 'Hello, Ada!\n');
   });
 
   test('streams as pasted, and another worker finishes the answer when the first is killed', async () => {
-    const { workers, caller } = await paste('Streams that resume');
+    const { workers, caller } = await paste(readDocument('docs/how-to/resuming.md'));
     await twoWorkersOf('completion');
     const calling = project.start(caller);
     await calling.waitFor('You asked');
