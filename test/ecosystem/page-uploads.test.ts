@@ -74,7 +74,8 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
   });
 
   it("runs once with PUT from another origin and the manual's setting", async (t) => {
-    const [location] = codeBlocks(readDocument('docs/how-to/browser.md'), 'nginx');
+    const [block] = codeBlocks(readDocument('docs/how-to/browser-files.md'), 'nginx');
+    const location = block.replace('/convert', '/api/add');
     assert.deepEqual(await upload(t, { location, isOtherOrigin: true, dies: false }), { runs: 1, outcome: 1 });
     assert.deepEqual(await upload(t, { location, isOtherOrigin: true }), { runs: 1, outcome: 'UNAVAILABLE' });
   });
