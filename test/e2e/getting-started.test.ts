@@ -4,12 +4,11 @@ import { freePorts } from '../support/free-ports.ts';
 import { type PrintedCommand, printedCommands, printedFiles, readDocument, sectionOf } from '../unit/docs/markdown.ts';
 import { ReadmeProject } from './readme-project.ts';
 
-const gettingStarted = readDocument('docs/how-to/install.md');
-const setup = sectionOf(gettingStarted, 'Install') + sectionOf(gettingStarted, 'Define a service');
+const installation = readDocument('docs/how-to/install.md');
+const setup = sectionOf(installation, 'Install') + sectionOf(installation, 'Define a service');
 const single = sectionOf(readDocument('docs/how-to/server-and-client.md'), 'A server and a client');
-const cluster = sectionOf(gettingStarted, 'A cluster');
-const outside = sectionOf(gettingStarted, 'Call from outside the cluster');
-const files = printedFiles(setup + cluster + outside + single);
+const testing = readDocument('docs/how-to/testing.md');
+const files = printedFiles(setup + single + testing);
 const { version } = JSON.parse(readDocument('package.json')) as { version: string };
 
 /** A user's projects, in one folder with the installed package. */
@@ -27,9 +26,8 @@ describe('the programs of docs/how-to/install.md and docs/how-to/server-and-clie
   let onFreePorts: (text: string) => string;
 
   before(async () => {
-    const [first, second] = await freePorts(2);
-    onFreePorts = (text) =>
-      text.replaceAll('127.0.0.1:4000', `127.0.0.1:${first}`).replaceAll('127.0.0.1:4001', `127.0.0.1:${second}`);
+    const [port] = await freePorts(1);
+    onFreePorts = (text) => text.replaceAll('127.0.0.1:4000', `127.0.0.1:${port}`);
     // A reader installs the tarball with npm, which needs the network; the project has it installed in the same way.
     await project.run('npm init -y && npm pkg set type=module');
     for (const [path, text] of Object.entries(files)) await project.write(path, onFreePorts(text));
@@ -47,31 +45,10 @@ describe('the programs of docs/how-to/install.md and docs/how-to/server-and-clie
     for (const { command, output } of commands.slice(3)) assert.equal(await project.run(command), output);
   });
 
-  test('form a pool: greetings come from both workers, and from the other one when one is killed', async () => {
-    const [first, second, caller, kill, ...others] = printedCommands(cluster);
-    assert.ok(first && second && caller && kill && others.length === 0);
-    const [killed, survivor, gateway] = [first, second, caller].map(({ command }) => project.start(command));
-    assert.ok(killed && survivor && gateway);
-    for (const line of caller.output.trimEnd().split('\n')) await gateway.waitFor(`${line}\n`);
-    const PID = /\d+$/m;
-    for (const [worker, { output }] of [
-      [killed, first],
-      [survivor, second],
-    ] as const) {
-      await worker.waitFor('\n');
-      assert.equal(worker.stdout.replace(PID, ''), output.replace(PID, ''));
-    }
-    await project.run(kill.command.replace(String(PID.exec(first.output)), String(PID.exec(killed.stdout))));
-    await killed.ended;
-    const from = gateway.stdout.length;
-    let seen = from;
-    for (let i = 0; i < 3; i++) seen = await gateway.waitFor('Hello, Ada! This is worker-2.\n', seen);
-    assert.deepEqual([...new Set(gateway.stdout.slice(from).trim().split('\n'))], ['Hello, Ada! This is worker-2.']);
-  });
-
-  test('call that pool from outside', async () => {
-    const [script] = printedCommands(outside) as [PrintedCommand];
-    assert.equal(await project.run(script.command), script.output);
+  test('pass the test of docs/how-to/testing.md', async () => {
+    const [, command = ''] = /^Run it with `(.*)`/m.exec(testing) ?? [];
+    // Inside another test run, Node.js would skip the file.
+    assert.match(await project.run(`env -u NODE_TEST_CONTEXT ${command}`), /\bpass 1$/m);
   });
 
   test('work as one server and its clients', async () => {

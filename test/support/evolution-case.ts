@@ -17,7 +17,7 @@ export interface Talk {
 
 /** A change of a definition, and what becomes of an old client with a new server and the reverse. */
 export interface EvolutionCase {
-  /** The entry of the table in docs/how-to/changing-a-service.md that it proves. */
+  /** The entry of the table in docs/reference/service-changes.md that it proves. */
   readonly row: string;
   readonly what: string;
   /** What `--check-breaking` says; `none` is no change at all. */

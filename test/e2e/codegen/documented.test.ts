@@ -30,7 +30,7 @@ test('every definition of the documentation generates code that compiles', async
 test('a program without the generator compiles, also when it has moved to the generator', async () => {
   const own = codeBlocks(readDocument('docs/how-to/without-generator.md'), 'ts');
   const [greeting = '', server = '', client = ''] = own;
-  const definition = own.at(-1) ?? '';
+  const definition = codeBlocks(readDocument('docs/reference/schemas.md'), 'ts').find(isDefinition) ?? '';
   const moved = (program: string): string =>
     program
       .replace(

@@ -39,11 +39,11 @@ for (const change of CASES) {
   });
 }
 
-test('the table in docs/how-to/changing-a-service.md has exactly these changes and verdicts', () => {
+test('the table in docs/reference/service-changes.md has exactly these changes and verdicts', () => {
   const verdicts = new Map<string, Set<string>>();
   for (const { row, check } of CASES)
     verdicts.set(row, (verdicts.get(row) ?? new Set()).add(check === 'none' ? 'no change' : check));
-  const section = sectionOf(readDocument('docs/how-to/changing-a-service.md'), 'Which changes are compatible');
+  const section = sectionOf(readDocument('docs/reference/service-changes.md'), 'Which changes are compatible');
   // A cell lists changes with semicolons between them, and may explain one in parentheses.
   const changesIn = (cell: string): string[] => cell.replace(/ \(.*?\)/gu, '').split('; ');
   assert.deepEqual(

@@ -8,8 +8,8 @@ import { readDocument, sectionOf, tableRows } from './markdown.ts';
 const document = readDocument('docs/reference/generator.md');
 
 /** The first cells of a section's tables, without the marks around code. */
-function firstCells(heading: string, page = document): string[] {
-  return tableRows(sectionOf(page, heading)).map(([cell = '']) => cell.replaceAll('`', ''));
+function firstCells(heading: string): string[] {
+  return tableRows(sectionOf(document, heading)).map(([cell = '']) => cell.replaceAll('`', ''));
 }
 
 /** Flags in the order of the command, as `-i, --input <path...>`. */
@@ -37,7 +37,7 @@ describe('docs/reference/generator.md', () => {
     const failure = await rpcnetGen(cwd, '-i', 'none.rpc.ts', '--json');
     const changes = await rpcnetGen(cwd, '-i', 'a.rpc.ts', '--check-breaking', '--json');
     const printed = [failure, run, changes].flatMap(({ stdout }) => Object.keys(JSON.parse(stdout)));
-    const written = firstCells('JSON', readDocument('docs/internals/generator.md'))
+    const written = firstCells('JSON')
       .slice(1)
       .flatMap((cell) => cell.split(', '));
     assert.deepEqual([...written].sort(), [...new Set(printed)].sort());

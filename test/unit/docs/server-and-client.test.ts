@@ -5,9 +5,9 @@ import { healthCheckMethod, healthWatchMethod } from '../../../src/rpc/health.ts
 import { reflectionMethod } from '../../../src/rpc/reflection.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/how-to/server-and-client.md');
+const document = readDocument('docs/reference/standalone.md');
 
-describe('docs/how-to/server-and-client.md', () => {
+describe('docs/reference/standalone.md', () => {
   test('lists exactly the states of a client', () => {
     const states: Record<ClientState, true> = { idle: true, connecting: true, open: true, closed: true };
     assert.deepEqual(firstCells('The state of a client'), Object.keys(states));
