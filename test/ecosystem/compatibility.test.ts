@@ -99,7 +99,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
       const { getRequestListener } = tool('@hono/node-server');
       ${snippetOf('docs/how-to/http.md', 'Frameworks')}
       const pino = () => fastify.log;
-      ${snippetOf('docs/how-to/operating.md', 'Logs')}
+      ${snippetOf('docs/how-to/logging.md', 'Use your own logger')}
       logger.warn('through pino', { field: 1 });
       await once(hono.listen(0, '127.0.0.1'), 'listening');
       const urls = ['http://127.0.0.1:' + hono.address().port, await fastify.listen({ host: '127.0.0.1', port: 0 })];
@@ -121,7 +121,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     const printed = runSnippet(`
       import { greet } from './dist/pool.js';
       const pino = () => tool('pino')({ level: 'debug' });
-      ${snippetOf('docs/how-to/operating.md', 'Logs')}
+      ${snippetOf('docs/how-to/logging.md', 'Use your own logger')}
       await greet({ logger });
       const { createLogger, transports } = tool('winston');
       await greet({ logger: createLogger({ level: 'debug', transports: [new transports.Console()] }) });`);

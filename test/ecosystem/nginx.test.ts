@@ -15,10 +15,10 @@ import { createDevelopmentCertificates, defineService, RpcError, stream } from '
 import { startGateway } from '../../src/models.ts';
 import { until } from '../integration/models/pool.ts';
 import { MockModelServer, readEvents, TOKENS } from '../support/mock-model-server.ts';
-import { codeBlocks, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
 import { needs } from './shell.ts';
 
-const [BLOCK = ''] = codeBlocks(sectionOf(readDocument('docs/how-to/deployment.md'), 'Behind a proxy'), 'nginx');
+const [BLOCK = ''] = codeBlocks(readDocument('docs/how-to/proxy.md'), 'nginx');
 const FILE = Buffer.alloc(30_000_000);
 const { ca, node: identity } = await createDevelopmentCertificates();
 const media = defineService('Media', {

@@ -6,7 +6,7 @@ import { before, describe, it } from 'node:test';
 import { generatorProject } from '../support/generator-project.ts';
 import { packInto } from '../support/packed-package.ts';
 import { expectOneOtlpTrace, PIPELINE_TRACE, startPipeline, traceTree } from '../support/trace-collector.ts';
-import { codeBlocks, readDocument, sectionOf } from '../unit/docs/markdown.ts';
+import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
 import { shell } from './shell.ts';
 
 const PACKAGES = [
@@ -17,11 +17,10 @@ const PACKAGES = [
   '@opentelemetry/exporter-metrics-otlp-proto@0.302.0',
   '@sentry/node@11.27.0',
 ];
-const page = readDocument('docs/how-to/operating.md');
 const project = generatorProject({
   'package.json': '{ "type": "module" }',
-  'telemetry.mjs': codeBlocks(sectionOf(page, 'Traces'), 'js')[0],
-  'sentry.js': codeBlocks(sectionOf(page, 'Sentry and Datadog'), 'js')[0],
+  'telemetry.mjs': codeBlocks(readDocument('docs/how-to/tracing.md'), 'js')[0],
+  'sentry.js': codeBlocks(readDocument('docs/how-to/sentry.md'), 'js')[0],
 });
 const start = (t, setup) =>
   startPipeline(t, { project, command: [join(project, 'node_modules/.bin/node'), '--import', setup] });

@@ -9,7 +9,7 @@ import { Client, defineService, RpcError, stream } from '../../../../src/index.t
 import { CRASHED_KEY } from '../../../../src/rpc/wire/payloads.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { failing, hanging, unreachable, VirtualModels } from '../../../support/virtual-models.ts';
-import { readDocument, sectionOf, tableRows } from '../../docs/markdown.ts';
+import { readDocument, tableRows } from '../../docs/markdown.ts';
 
 const input = z.object({ key: z.string().default('a secret'), size: z.enum(['small', 'large']).default('small') });
 const METHODS = {
@@ -179,7 +179,7 @@ const MODEL_SCENARIOS = [
 
 describe('the reasons', () => {
   it('are those of the table in the manual, with the same sentences', () => {
-    const rows = tableRows(sectionOf(readDocument('docs/how-to/troubleshooting.md'), 'The reasons'));
+    const rows = tableRows(readDocument('docs/reference/reasons.md'));
     const documented = rows.filter(([name]) => name.startsWith('`')).map(([name, text]) => [name.slice(1, -1), text]);
     assert.deepEqual(documented, Object.entries(REASONS));
   });
