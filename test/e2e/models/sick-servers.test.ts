@@ -25,7 +25,7 @@ const runsOf = (servers: readonly MockModelServer[]) => servers.map(({ requests 
 const times = <T>(count: number, make: (index: number) => Promise<T>) =>
   Promise.all(Array.from({ length: count }, (_, i) => make(i)));
 
-/** The rows of "When a server dies" in docs/how-to/models.md: what a server does in a stream, or in place of a response. */
+/** The rows of "When a server dies" in docs/reference/llm-failures.md: what a server does in a stream, or in place of a response. */
 const FORMS: Record<
   string,
   { inStream?: (response: ServerResponse) => unknown; instead?: (response: ServerResponse) => unknown }
@@ -66,7 +66,7 @@ function sicken(
 describe('the rules for sick servers', () => {
   it('has a test for each row of the manual', () => {
     const [, table = ''] =
-      /## When a server dies.*?\n\n(\|.*?)\n\n/s.exec(readFileSync('docs/how-to/models.md', 'utf8')) ?? [];
+      /## When a server dies.*?\n\n(\|.*?)\n\n/s.exec(readFileSync('docs/reference/llm-failures.md', 'utf8')) ?? [];
     const rows = table.split('\n').map((row) => row.split('|')[1]?.trim());
     assert.deepEqual(rows.slice(2), [...Object.keys(FORMS), 'responds with another 4xx']);
   });
