@@ -43,7 +43,7 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     // The mode that a strict umask gives.
     shell(`${RPCNET} init . --template stream --no-install && chmod 600 package.json`, project);
     shell('npm install --package-lock-only --no-audit --prefer-offline', project);
-    const ofCallers = codeBlocks(readDocument('docs/how-to/certificates.md'), 'yaml');
+    const ofCallers = codeBlocks(readDocument('docs/how-to/role-certificates.md'), 'yaml');
     secrets = issueSecrets(
       [recipe, ...ofCallers, namedCertificate('worker-1'), namedCertificate('door')].join('\n---\n'),
     );

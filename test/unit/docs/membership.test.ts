@@ -6,10 +6,9 @@ import { OWN_OPTIONS } from '../../../src/node/join-cluster.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/how-to/membership.md');
-const details = readDocument('docs/internals/membership.md');
+const document = readDocument('docs/reference/membership.md');
 
-describe('docs/how-to/membership.md', () => {
+describe('docs/reference/membership.md', () => {
   test('lists the options of joinCluster, and in a second table those of enableCluster', () => {
     const [, ...rows] = tableRows(sectionOf(document, 'Options'));
     const names = rows.map(([name = '']) => name.replaceAll('`', ''));
@@ -17,11 +16,9 @@ describe('docs/how-to/membership.md', () => {
     assert.deepEqual(names, Object.keys(OWN_OPTIONS));
     assert.deepEqual(shared.sort(), Object.keys(CLUSTER_OPTIONS).sort());
   });
-});
 
-describe('docs/internals/membership.md', () => {
   test('lists every setting of `tuning` with the defaults of each profile', () => {
-    const [, ...rows] = tableRows(sectionOf(details, 'Tuning'));
+    const [, ...rows] = tableRows(sectionOf(document, 'Tuning'));
     const profiles = (['lan', 'wan', 'local'] as const).map((profile) => tuningOf(profile));
     const expected = Object.keys(profiles[0] ?? {}).map((name) => [
       `\`${name}\``,
@@ -54,7 +51,7 @@ describe('docs/internals/membership.md', () => {
       partitionHealed: true,
       eventsDropped: true,
     };
-    const listed = tableRows(sectionOf(details, 'Events'))
+    const listed = tableRows(sectionOf(document, 'Events'))
       .slice(1)
       .map(([kind = '']) => kind.replaceAll('`', ''));
     assert.deepEqual(listed.sort(), Object.keys(kinds).sort());
