@@ -5,7 +5,9 @@ import { text } from 'node:stream/consumers';
 import { joinCluster } from 'rpcnet/cluster';
 import { CacheClient, cacheService } from './generated/cache/index.ts';
 
-const { NAME = `peer-${process.pid}`, CERT_DIR = 'certs', LISTEN = '127.0.0.1:0', SEED, PORT = '0' } = process.env;
+const { NAME = `peer-${process.pid}`, CERT_DIR = 'certs', LISTEN = '127.0.0.1:0', PORT = '0' } = process.env;
+// Two seeds, because a sole seed that restarts begins a new cluster, and owns every key until the others find it.
+const { SEED = '127.0.0.1:4001,127.0.0.1:4002' } = process.env;
 
 const entries = new Map<string, string>();
 const service = cacheService({
@@ -14,12 +16,11 @@ const service = cacheService({
   invalidate: (prefix) => drop((key) => key.startsWith(prefix)),
 });
 
-const seeds = SEED === undefined ? [] : [SEED];
 const node = await joinCluster({
   identity: CERT_DIR,
   nodeId: NAME,
   listen: LISTEN,
-  seeds,
+  seeds: SEED.split(','),
   tags: { role: 'worker' },
   services: [service],
 });
@@ -34,7 +35,7 @@ const web = createServer((request, response) => {
   respond(request, response).catch((error) => response.writeHead(503).end(`${error}\n`));
 }).listen(Number(PORT), '127.0.0.1', () => {
   console.log(
-    `${NAME} is at http://127.0.0.1:${(web.address() as AddressInfo).port}, and a seed at ${node.server.address}`,
+    `${NAME} is at http://127.0.0.1:${(web.address() as AddressInfo).port}, and serves its peers at ${node.server.address}`,
   );
 });
 node.server.onClose(() => void web.close());

@@ -2,27 +2,29 @@ import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProgramProcess } from '../../examples/cluster/demo/program-process.ts';
+import { freePorts } from '../support/free-ports.ts';
 import { SteadyLoad } from '../support/steady-load.ts';
 import { endOf, Tutorial } from './tutorial.ts';
 
 interface Peer {
   readonly program: ProgramProcess;
   readonly url: string;
-  readonly address: string;
 }
 
 const KEYS = Array.from({ length: 90 }, (_, index) => `${index % 2 === 0 ? 'users' : 'prices'}/${index}`);
 
 describe('the peer cache example', () => {
   let tutorial: Tutorial;
+  let seeds: string[];
   let ada: Peer;
   let ben: Peer;
   let cleo: Peer;
 
   before(async () => {
     tutorial = await Tutorial.create();
-    ada = await start('ada');
-    [ben, cleo] = await Promise.all([start('ben', ada), start('cleo', ada)]);
+    seeds = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    ada = await start('ada', seeds[0]);
+    [ben, cleo] = await Promise.all([start('ben', seeds[1]), start('cleo')]);
     await agreedOwners([ada, ben, cleo]);
   });
 
@@ -67,7 +69,7 @@ describe('the peer cache example', () => {
 
   it('has no stale value for a key that moved to a new peer and back', async () => {
     await fill(ben, 'old');
-    const dan = await start('dan', ben);
+    const dan = await start('dan');
     const owners = await agreedOwners([ben, cleo, dan]);
     await fill(ben, 'new');
     dan.program.kill('SIGTERM');
@@ -79,14 +81,25 @@ describe('the peer cache example', () => {
     );
   });
 
-  async function start(name: string, seed?: Peer): Promise<Peer> {
+  it('loses no write at a seed that has just restarted', async () => {
+    ada = await start('ada', seeds[0]);
+    await fill(ada, 'd');
+    await agreedOwners([ada, ben, cleo]);
+    assert.deepEqual(
+      await valuesAt(cleo),
+      KEYS.map((key) => `d ${key}`),
+    );
+  });
+
+  async function start(name: string, listen = '127.0.0.1:0'): Promise<Peer> {
     const program = tutorial.start('../peer-cache/peer.ts', {
       NAME: name,
       PORT: '0',
-      ...(seed && { SEED: seed.address }),
+      LISTEN: listen,
+      SEED: seeds.join(),
     });
-    const [, url = '', address = ''] = await program.waitForLine(/ is at (\S+), and a seed at (\S+)$/);
-    return { program, url, address };
+    const [, url = ''] = await program.waitForLine(/ is at (\S+), /);
+    return { program, url };
   }
 });
 
