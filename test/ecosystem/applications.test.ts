@@ -1,4 +1,4 @@
-// Runs the programs of docs/how-to/applications.md with the packed package and the real frameworks.
+// Runs the programs of docs/how-to/applications.md, batch-script.md and monorepo.md with the packed package and the real frameworks.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -17,6 +17,7 @@ import { codeBlocks, printedCommands, REPOSITORY, readDocument, sectionOf } from
 import { needs, shell, TOOLS } from './shell.ts';
 
 const PAGE = 'docs/how-to/applications.md';
+const BATCH_PAGE = 'docs/how-to/batch-script.md';
 const PATIENCE_MS = 120_000;
 /** Its answer takes six seconds. */
 const PROMPT = 'Why is the sky blue?';
@@ -87,12 +88,12 @@ describe('the applications of the manual', () => {
   after(() => project.close());
 
   it('a script prints its answer and ends', async () => {
-    const [hello] = printedCommands(section('Call without joining'));
+    const [hello] = printedCommands(section('Create the pool'));
     assert.equal(await project.run(String(hello?.command)), hello?.output);
   });
 
   it('a batch answers in order, and reports progress and bad inputs', async () => {
-    const [batch] = printedCommands(section('A batch script'));
+    const [batch] = printedCommands(readDocument(BATCH_PAGE));
     const names = Array.from({ length: 2_498 }, (_, index) => String(index));
     await project.write(
       'names.jsonl',
@@ -111,7 +112,7 @@ describe('the applications of the manual', () => {
   });
 
   it('a package of a pnpm workspace exports the client, and uses the RpcNet of the root', async () => {
-    const [manifest = '', tsconfig = ''] = codeBlocks(section('A monorepo'), 'json');
+    const [manifest = '', tsconfig = ''] = codeBlocks(readDocument('docs/how-to/monorepo.md'), 'json');
     const fromProject = (name: string): string => readFileSync(`${project.folder}/${name}`, 'utf8');
     const root = generatorProject({
       'package.json': '{ "private": true }',
@@ -212,7 +213,7 @@ describe('the applications of the manual', () => {
 
 async function writeProject(): Promise<void> {
   const files = {
-    ...Object.fromEntries(filesOf(PAGE, { hasContinuations: false })),
+    ...Object.fromEntries([PAGE, BATCH_PAGE].flatMap((page) => [...filesOf(page, { hasContinuations: false })])),
     'package.json': '{ "type": "module" }',
     'tsconfig.json': '{ "compilerOptions": { "module": "nodenext", "experimentalDecorators": true } }',
     // Tells the test when the workers have joined.

@@ -55,7 +55,7 @@ function checkDelivery(history: History, { caller, service, worker, chosen, node
   const known = views.flatMap(({ workers }) => workers).filter((node) => node.nodeId === worker);
   if (known.length > 0 && known.every(({ services }) => lacks(services)))
     history.violate('lacksService', `${text}, which has only ${known[0]!.services}`);
-  // internals/routing.md: "A call with an address is retried only at its worker, and is never hedged."
+  // pool.md: "A call with an address is retried only at its worker, and is never hedged."
   if (nodeId !== undefined && nodeId !== worker) history.violate('address', `${text}, although it names ${nodeId}`);
   if (ownerOf === undefined) return;
   // state.md: "callers briefly disagree about who owns a key". So only the caller's own view counts.
@@ -124,7 +124,7 @@ export function mayGoTo(call: Call, worker: Process, [from, to]: readonly [numbe
   return viewsBetween(process, from, to).every((view) => ownerIn(view, serviceOf(call), ownerOf) === worker.name);
 }
 
-/** Whether the worker counts for the call's first hop. internals/routing.md: "this node only with `includeLocal`", unless the call has an address. */
+/** Whether the worker counts for the call's first hop. pool.md: "reaches the calling node only with `includeLocal: true`", unless the call has an address. */
 export function isCandidate(call: Call, { name, plan }: Process): boolean {
   if (SERVICES[plan.tier] !== serviceOf(call)) return false;
   if (call.nodeId !== undefined) return name === call.nodeId;

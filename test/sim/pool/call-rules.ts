@@ -59,7 +59,7 @@ function checkRuns(history: History, call: Call): void {
   const places = call.runs.map(({ process }) => (call.kind === 'all' ? process : process.plan.tier));
   if (!call.idempotent && !call.resume && new Set(places).size < places.length)
     history.violate('atMostOnce', whereItRan(call), call);
-  // A planned failure is always at the same item, so no run gets further. retries.md: "graceful shutdowns do not count".
+  // A planned failure is always at the same item, so no run gets further. retries.md: "A graceful shutdown counts as neither a crash nor a failure".
   const failures = call.runs.filter((run) => run.hasFailed && run.endedAt + 1_000 < run.process.closingAt).length;
   // A front makes its own attempts for each of the caller's.
   if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1))
@@ -101,7 +101,7 @@ function checkError(history: History, call: Call): void {
   if (!(error instanceof RpcError)) return history.violate('errorClass', String(error), call);
   const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
   if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
-  // internals/routing.md: a call that has waited in vain for the worker that it names "fails with an error that names it".
+  // pool.md: a call that has waited in vain for the worker that it names "fails with an `UNAVAILABLE` error that names the worker".
   if (
     call.nodeId !== undefined &&
     error.notTaken &&
@@ -125,7 +125,7 @@ export function secondWorkerDueAt(history: History, call: Call): number {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0)
     return NEVER;
-  // internals/routing.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
+  // pool.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
   if (call.nodeId !== undefined) return NEVER;
   // retries.md: "An idempotent stream is retried only until its first item".
   if (call.firstItemAt < fault.at + 1_000) return NEVER;
@@ -142,7 +142,7 @@ function checkSecondWorker(history: History, call: Call): void {
       other.process === call.process &&
       other.kind !== 'all' &&
       sharesWorkers(history, [call, other], [owedAt, movedAt]);
-    // workers.md: "Calls with a higher `priority` go first".
+    // pool.md: "Calls with a higher `priority` go first".
     return (
       sharesQueue &&
       (other.priority ?? 0) <= (call.priority ?? 0) &&
@@ -159,12 +159,12 @@ function checkLostWorker(history: History, call: Call): void {
   const fault = lossOfWorker(history, call);
   if (fault === undefined || call.idempotent || call.resume) return;
   const waitedMs = call.endedAt - Math.max(fault.at, call.lastReadAt);
-  // internals/routing.md: "20 s after the next ping, which is due within 5 s."
+  // internals/routing.md: "sends its next ping within 5 s, and times out 20 s after that ping"
   if (waitedMs > (fault.kind === 'kill' ? 1_000 : 25_500))
     history.violate('leavesLostWorker', `ended ${Math.round(waitedMs)} ms after the ${fault.kind}`, call);
 }
 
-/** failures.md: when the cluster declares a node failed, "Resumable streams continue on another worker if the machine is gone". */
+/** failures.md: when the cluster declares a node failed, "Resumable streams continue elsewhere, if the machine is lost". */
 function checkVanishedMachine(history: History, call: Call): void {
   const fault = lossOfWorker(history, call);
   if (fault?.kind !== 'vanish' || !call.resume || call.firstItemAt > fault.at || call.nodeId !== undefined) return;

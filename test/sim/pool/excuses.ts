@@ -63,7 +63,7 @@ function* failsByItself({ call }: FailedCall): Codes {
 }
 
 function* wasShed({ call, error }: FailedCall): Codes {
-  // workers.md: above `maxWaitingCalls`, a call "fails at once with `RESOURCE_EXHAUSTED`".
+  // pool.md: above `maxWaitingCalls`, a call "fails at once with `RESOURCE_EXHAUSTED`".
   if (error.message.includes('maxWaitingCalls') && (call.firstItemAt === NEVER || call.frontErrors.includes(error)))
     yield 'RESOURCE_EXHAUSTED';
 }
@@ -76,7 +76,7 @@ function* ranOutOfTime(failed: FailedCall): Codes {
   if (leftMs <= 150) yield 'DEADLINE_EXCEEDED';
   // workers.md: "further calls wait at their caller until a worker is free or they time out". The error then says whether workers were full or missing.
   if (leftMs <= 150) yield* ['RESOURCE_EXHAUSTED', ...noWorkerCodes(failed)];
-  // internals/routing.md: "A call fails at once if its backoff would end after its deadline."
+  // retries.md: "A call fails at once if its backoff would end after its deadline."
   const canBackOff = error.attempts.length > 0 && (error.notTaken || call.idempotent || call.resume);
   if (canBackOff && leftMs <= Math.max(1_200, error.retryAfterMs ?? 0)) yield 'UNAVAILABLE';
   // call-options.md: "the longest wait for an item". A front is silent while it waits for a worker.
@@ -94,8 +94,8 @@ function* outlivedCaller({ call }: FailedCall): Codes {
 
 function* hadNoWorker(failed: FailedCall): Codes {
   const { call, faults } = failed;
-  // failures.md: "Calls wait for `waitForWorkerMs` (10 s by default)". Gossip takes some of that time.
-  // internals/routing.md: "While that worker is missing, unreachable or not ready, the call waits for `waitForWorkerMs`".
+  // pool.md: "a call waits for `waitForWorkerMs`, and then fails". Gossip takes some of that time.
+  // pool.md: "While that worker is missing, unreachable or not ready, a call waits for `waitForWorkerMs`".
   if (call.withoutWorkerMs >= 8_000 && !hadOwner(call)) yield* noWorkerCodes(failed);
   // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
@@ -120,12 +120,12 @@ function hadOwner(call: Call): boolean {
 
 function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {
   yield 'UNAVAILABLE';
-  // workers.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
+  // pool.md: "While no ready worker has the method". Without a filter, a call also finds the other tier, which lacks it.
   // Workers and mailers match the same filter.
   if (call.hasNoFilter || call.toMailer || hasMailers) yield 'UNIMPLEMENTED';
 }
 
-/** microservices.md: "A broadcast waits for a slot at a busy worker. For a worker that is unreachable or not ready, the outcome is an error." */
+/** pool.md: "A broadcast waits for a slot at a busy worker. For a worker that is unreachable or not ready, the outcome is an error." */
 function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
   const { nodeId, process, at, endedAt } = call;
   if (!call.broadcasts || nodeId === undefined) return;
@@ -149,13 +149,13 @@ const STALE_VIEW_MS = 2_000;
 
 function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   const sickRuns = call.runs.filter(({ wasSick }) => wasSick).length;
-  // internals/routing.md: "Any other upload is not retried". So each attempt is a new call of the front, which may choose the sick worker again.
+  // retries.md: a generator is sent again "only if no worker has accepted it". So each attempt is a new call of the front, which may choose the sick worker again.
   if (sickRuns >= MAX_ATTEMPTS && call.viaFront && streamsRequests(call)) yield 'UNAVAILABLE';
-  // internals/routing.md: "A call with an address is retried only at its worker".
+  // pool.md: "A call with an address is retried only at its worker".
   if (call.withoutWorkerMs === 0 && !hasAddress(call)) return;
-  // workers.md: "attempts of one call". Only a sick worker was there for them.
+  // pool.md: "attempts of one call". Only a sick worker was there for them.
   if (sickRuns >= MAX_ATTEMPTS) yield 'UNAVAILABLE';
-  // internals/routing.md: "In any 10 seconds, a caller makes at most 100 retries for each service".
+  // retries.md: "In any 10 s, a caller makes at most 100 retries for each service".
   if (sickRuns > 0 && error.message.includes('too many calls are being retried')) yield 'UNAVAILABLE';
   // retries.md: "The stream fails five times without progress".
   if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck'))
@@ -179,13 +179,13 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
   );
   // A front reports the shutdown of its worker as an error of its own.
   const troubles = harmful.length + Number(hasHandlerFailed) + Number(wasCutShort && call.viaFront === true);
-  // retries.md: "If two workers crash while running the same call, it is not retried again".
+  // retries.md: retries stop when "Two workers have crashed while running the call".
   // failures.md: "a call that meets several failures can use up its attempts and fail."
   if (troubles > 1) yield 'UNAVAILABLE';
   if (!canRepeat(call) && !error.notTaken && (troubles > 0 || wasCutShort)) yield 'UNAVAILABLE';
 }
 
-/** internals/routing.md: "Workers that die together count as one crash" of a resumable stream. */
+/** retries.md: "Workers that die together count as one crash" of a resumable stream. */
 function isSameCrash(call: Call, fault: Fault, previous: Fault | undefined): boolean {
   if (!call.resume || call.viaFront || previous?.kind !== 'kill' || fault.kind !== 'kill') return false;
   const hasRunAt = ({ process }: Fault): boolean => call.runs.some((run) => run.process === process);
@@ -200,9 +200,9 @@ function canRepeat(call: Call): boolean {
 
 /** Whether the call's requests can be sent a second time. */
 export function canResend(call: Call): boolean {
-  // internals/routing.md: "Any other upload is not retried once a worker has accepted it."
+  // retries.md: a stream or a generator is sent again "only if no worker has accepted it".
   if (call.source !== undefined && call.source !== 'function') return false;
-  // internals/routing.md: "An upload that an interceptor of `intercept()` wraps in a generator is not retried either."
+  // retries.md: "An upload that an interceptor of `intercept()` wraps in a generator is not retried either."
   return !streamsRequests(call) || call.broadcasts === true || call.process.plan.callInterceptor !== 'wrap';
 }
 

@@ -4,7 +4,7 @@ import { isCandidate, mayGoTo } from './address-rules.ts';
 import { type Call, type Fault, type History, isSilent, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
 import { canFailAtWorker, hasAddress, MAX_ATTEMPTS, serviceOf } from './plan.ts';
 
-/** Called when a handler begins. workers.md: "a worker gets no new calls while its health is `NOT_SERVING`". */
+/** Called when a handler begins. pool.md: "a worker gets no new calls while its health is `NOT_SERVING`". */
 export function checkReadiness(history: History, { process, call }: Run): void {
   if (call.kind !== 'all' && isKnownUnready(history, process, history.now))
     history.violate('notServing', `began at ${process.name}, which has been NOT_SERVING for seconds`, call);
@@ -30,13 +30,13 @@ function isKnownUnready(history: History, { unreadyAt }: Process, at: number): b
   return at - unreadyAt > GOSSIP_MS && !history.faultsBetween(unreadyAt, history.now).some(isSilent);
 }
 
-/** workers.md: "calls follow within about a second". */
+/** pool.md: "calls follow within about a second". */
 const GOSSIP_MS = 2_000;
 
-/** workers.md: "`maxAttempts` | 3 | attempts of one call". */
+/** pool.md: "`maxAttempts` | 3 | attempts of one call". */
 export function checkAttempts(history: History, call: Call): void {
   if (call.resume) return;
-  // retries.md: "If a graceful shutdown interrupts it, it is retried without using up an attempt."
+  // retries.md: a call that a graceful shutdown interrupts "is retried without using up an attempt".
   const isFree = (run: Run): boolean => run.endedAt + 1_000 >= run.process.closingAt;
   const failures = call.runs.filter((run) => (run.hasFailed || run.wasSick) && !isFree(run)).length;
   // A front makes its own attempts for each of the caller's, also for those that cost the caller none.
@@ -45,7 +45,7 @@ export function checkAttempts(history: History, call: Call): void {
   if (failures > limit) history.violate('maxAttempts', `failed ${failures} times`, call);
 }
 
-/** workers.md: "Calls with a higher `priority` go first". */
+/** pool.md: "Calls with a higher `priority` go first". */
 export function checkPriority(history: History, call: Call): void {
   const waitedUntil = call.runs[0]?.startedAt ?? call.endedAt;
   if (
@@ -101,7 +101,7 @@ export function sharesWorkers(
   return call.broadcasts ? run.process === call.runs[0]?.process : mayGoTo(call, run.process, wait);
 }
 
-/** workers.md: a worker is ejected "if most calls of a method fail there". Judges only a sick worker that is the only trouble of its service. */
+/** pool.md: a worker is ejected "if most calls of a method fail there". Judges only a sick worker that is the only trouble of its service. */
 export function checkEjection(history: History): void {
   for (const ofMailers of [false, true]) {
     const calls = [...history.calls.values()].filter(({ toMailer = false }) => toMailer === ofMailers);
@@ -111,14 +111,14 @@ export function checkEjection(history: History): void {
 }
 
 function checkEjectionAmong(history: History, calls: readonly Call[], [fault, another]: readonly Fault[]): void {
-  // workers.md: "it ejects none if all of them are failing".
+  // pool.md: of the workers, the circuit breaker ejects "None while all of them fail".
   if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
-  // internals/routing.md: "An ejected worker gets calls when no other one matches."
+  // pool.md: an ejected worker gets calls "if no other worker matches".
   const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));
-  // internals/routing.md: "A call with an address is retried only at its worker".
+  // pool.md: "A call with an address is retried only at its worker".
   const hasChoice = (call: Call): boolean =>
     !hasAddress(call) && !call.broadcasts && others.some((other) => isCandidate(call, other));
-  // internals/routing.md: an "affinity key that keeps failing" may not count.
+  // pool.md: an "affinity key that keeps failing" may not count.
   const failed = calls
     .flatMap(({ runs }) => runs)
     .filter(({ call, wasSick }) => wasSick && call.affinity === undefined && hasChoice(call));

@@ -54,12 +54,12 @@ function isAvailable({ now, faults }: History, { name, readyAt, spareUntil, read
   return !faults.some((fault) => fault.process.name === name && now < fault.until + 10_000);
 }
 
-/** internals/routing.md: a worker that "is read-only" gets calls again "within 10 s". */
+/** internals/routing.md: a worker that "asks for a pause" is treated as ejected for "up to 10 s". */
 function isPaused({ now }: History, { readOnlyUntil }: Process): boolean {
   return readOnlyUntil > 0 && now < readOnlyUntil + 10_000;
 }
 
-/** microservices.md: "A broadcast waits for a slot at a busy worker". Its outcomes may come last, so this judges only parts that cannot have failed. */
+/** pool.md: "A broadcast waits for a slot at a busy worker". Its outcomes may come last, so this judges only parts that cannot have failed. */
 function checkBroadcastWaits(history: History, call: Call, workers: readonly Process[]): void {
   if (call.process.plan.maxWaitingCalls !== undefined || call.badItem || call.sourceFailsAfter !== undefined) return;
   if (dueAt(call) <= history.now) return;
@@ -77,7 +77,7 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
-    // workers.md: a worker is ejected "if most calls of a method fail there".
+    // pool.md: a worker is ejected "if most calls of a method fail there".
     if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker))
       worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;

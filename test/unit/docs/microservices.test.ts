@@ -4,7 +4,7 @@ import { z } from 'zod';
 import { defineService, RpcError } from '../../../src/index.ts';
 import { Cache, Mesh } from '../../support/mesh.ts';
 
-describe('what docs/how-to/microservices.md says', () => {
+describe('what the manual says', () => {
   it('of a canary: roundRobin gives it a tenth of the calls, and the default strategy more', async () => {
     const mesh = await Mesh.start('ab', { capacity: 45 });
     await mesh.worker('canary', { capacity: 10 });

@@ -3,9 +3,9 @@ import { describe, test } from 'node:test';
 import type { ClusterClientOptions, StrategyName, WorkerEvent, WorkerRegistryOptions } from '../../../src/cluster.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
-const document = readDocument('docs/how-to/workers.md');
+const document = ['pool', 'worker-registry'].map((name) => readDocument(`docs/reference/${name}.md`)).join('\n');
 
-describe('docs/how-to/workers.md', () => {
+describe('the reference of the worker pool', () => {
   test('lists every strategy', () => {
     const names: Record<StrategyName, true> = {
       leastConnections: true,
