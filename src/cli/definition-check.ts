@@ -96,7 +96,8 @@ function describeConflict(name: string, versions: readonly Version[]): string | 
     for (const there of versions.slice(index + 1)) {
       const reason = describeIncompatibility(here.served, there.served);
       if (reason === undefined) continue;
-      return `${name} has incompatible definitions at ${nodesText(here)} (here) and ${nodesText(there)} (there): ${reason}`;
+      const difference = reason.replace(/ here\b/gu, ' in the first').replace(/ there\b/gu, ' in the second');
+      return `${name} has one definition at ${nodesText(here)}, and an incompatible one at ${nodesText(there)}: ${difference}`;
     }
   return undefined;
 }

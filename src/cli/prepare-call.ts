@@ -6,6 +6,7 @@ import { decodeFile } from '../codegen/api/decode-file.ts';
 import { printable } from '../codegen/diagnostic.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client/client.ts';
+import { serviceOf } from '../rpc/reflection.ts';
 import type { Metadata } from '../rpc/wire/metadata.ts';
 import { layoutMethod, type ServedLayout } from '../rpc/wire/method-layout.ts';
 import { type ConnectionFlags, withConnectionOptions } from './connect.ts';
@@ -49,7 +50,11 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
     methodNames.length === 0
       ? 'no methods'
       : `${methodNames.slice(0, MAX_LISTED_METHODS).join(', ')}${methodNames.length > MAX_LISTED_METHODS ? ', …' : ''}`;
-  const advice = (await isClusterNode(client)) ? '. To call a worker of its cluster, add --to role=worker' : '';
+  const service = serviceOf(name);
+  const isElsewhere = !methodNames.some((one) => serviceOf(one) === service) && (await isClusterNode(client));
+  const advice = isElsewhere
+    ? '. If another node has the method, choose that node by a tag, as in --to role=worker'
+    : '';
   throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${methodListText}${advice}`));
 }
 

@@ -102,6 +102,7 @@ describe('npm run dev in a new project', () => {
     await started();
     get('/complete?prompt=loop').catch(() => {});
     await prints('looping');
+    await project.run('ln -s missing stuck/src/broken-link');
     await edit('src/model.ts', 'You said', 'Heard');
     await started();
     const { value } = await (await get('/complete?prompt=hello')).body.getReader().read();
@@ -127,7 +128,9 @@ describe('a new project', () => {
     const edit = await init('renamed');
     await edit('tsconfig.json', '"strict"', '"incremental": true, "strict"');
     await project.run('cd renamed && npm run build && mv src/greeting.test.ts src/failover.test.ts');
+    await project.write('renamed/dist/model.bin', 'put here by hand');
     assert.match(await project.run('cd renamed && npm test'), /tests 1\n/);
+    await project.run('ls renamed/dist/model.bin renamed/dist/start.js');
   });
 
   it('says that a worker is ready only when its thread has loaded', async (t) => {

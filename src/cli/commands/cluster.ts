@@ -378,7 +378,8 @@ clocks that differ by more than a second, and certificates or their authorities
 that expire within 30 days and have less than a quarter of their time left.
 
 It also connects to the nodes that share a service, and notes methods whose
-definitions are incompatible. A note does not change the exit code.`;
+definitions are incompatible. A note does not change the exit code. The
+definitions of programs that only call a service are not compared.`;
 
 /**
  * Fetches one node's view of the cluster and estimates its clock offset. A failure is returned as

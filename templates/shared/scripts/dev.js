@@ -8,12 +8,6 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const env = { ...process.env };
-const httpHost = env.HTTP_HOST || '127.0.0.1';
-// The ports are chosen once, so that an open dashboard survives the restarts.
-env.PORT = await choosePort(httpHost, env.PORT || '8080');
-env.RPCNET_ADMIN = await chooseAddress(env.RPCNET_ADMIN || '127.0.0.1:9700');
-env.SEED ??= await chooseAddress('127.0.0.1:4001');
-
 /** @type {import('node:child_process').ChildProcess | undefined} */
 let cluster;
 let isStopping = false;
@@ -21,15 +15,17 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => (isStopping
 
 // Polling also works where the system reports no changes, as in folders that a container mounts.
 for (let builtVersion; !isStopping; await sleep(200)) {
-  if (sourceVersion() === builtVersion) continue;
+  const version = readVersion();
+  if (version === builtVersion) continue;
   if (builtVersion !== undefined) console.log('\nA file has changed. Building…');
-  let isBuilt;
-  // A file can change during the build, and the generator itself changes the lock files.
-  do {
-    builtVersion = sourceVersion();
-    isBuilt = await build();
-  } while (sourceVersion() !== builtVersion && !isStopping);
-  if (isStopping) break;
+  const isBuilt = await build();
+  const versionAfterBuild = readVersion();
+  // The generator itself changes the lock files. Any other change during the build needs another build.
+  if (isStopping || withoutLockFiles(versionAfterBuild) !== withoutLockFiles(version)) {
+    builtVersion = '';
+    continue;
+  }
+  builtVersion = versionAfterBuild;
   if (isBuilt) await restartCluster();
   else console.log(`The build failed${cluster?.connected ? ', so the previous version keeps running' : ''}. Save a file to try again.`);
 }
@@ -38,13 +34,18 @@ await stopCluster();
 /** @returns {Promise<boolean>} whether the build has succeeded */
 async function build() {
   // On Windows, only a shell can run npm.
-  const [code] = await once(spawn('npm run --silent build', { shell: true, stdio: ['ignore', 'inherit', 'inherit'] }), 'exit');
+  const shell = spawn('npm run --silent build && node scripts/prune.js', { shell: true, stdio: ['ignore', 'inherit', 'inherit'] });
+  const [code] = await once(shell, 'exit');
   return code === 0;
 }
 
 /** @returns {Promise<void>} */
 async function restartCluster() {
   await stopCluster();
+  // Each start prefers the ports of the previous start, so that an open dashboard stays connected.
+  env.PORT = await choosePort('HTTP', env.HTTP_HOST || '127.0.0.1', env.PORT || '8080');
+  env.RPCNET_ADMIN = await chooseAddress('dashboard', env.RPCNET_ADMIN || '127.0.0.1:9700');
+  env.SEED = process.env.SEED ?? (await chooseAddress('cluster', env.SEED ?? '127.0.0.1:4001'));
   console.log(`The dashboard is at http://${env.RPCNET_ADMIN}`);
   const started = fork('dist/start.js', { env });
   started.on('exit', () => {
@@ -62,47 +63,52 @@ async function stopCluster() {
   await once(stopped, 'exit');
 }
 
-/** @returns {string} a text that changes whenever a source file is added, saved or removed */
-function sourceVersion() {
+/** @returns {string} a line for each source file, which changes whenever that file is saved */
+function readVersion() {
+  return ['package.json', 'tsconfig.json', 'src'].flatMap(versionLines).join('\n');
+}
+
+/** @type {(path: string) => string[]} */
+function versionLines(path) {
   try {
-    return ['package.json', 'tsconfig.json', ...sourceFiles('src')].map((path) => `${path} ${statSync(path).mtimeMs}`).join();
-  } catch (error) {
-    // An editor or git is replacing a file just now.
-    return String(error);
+    const stats = statSync(path);
+    if (!stats.isDirectory()) return [`${path} ${stats.mtimeMs}`];
+    // Generated code and the temporary files of editors do not count.
+    const names = readdirSync(path).filter((name) => !/^generated$|^[.#]|~$/.test(name));
+    return names.flatMap((name) => versionLines(join(path, name)));
+  } catch {
+    // The path is a broken link, or an editor is replacing the file just now.
+    return [];
   }
 }
 
-/**
- * Lists the files below a folder, without generated code and the temporary files of editors.
- * @type {(folder: string) => string[]}
- */
-function sourceFiles(folder) {
-  return readdirSync(folder, { withFileTypes: true })
-    .filter(({ name }) => !/^generated$|^[.#]|~$/.test(name))
-    .flatMap((entry) => (entry.isDirectory() ? sourceFiles(join(folder, entry.name)) : [join(folder, entry.name)]));
+/** @type {(version: string) => string} */
+function withoutLockFiles(version) {
+  return version.replace(/\n.*\.rpc\.lock\.json .*/g, '');
 }
 
-/** @type {(address: string) => Promise<string>} */
-async function chooseAddress(address) {
+/** @type {(purpose: string, address: string) => Promise<string>} */
+async function chooseAddress(purpose, address) {
   const [, host, port] = /^(.+):(\d+)$/.exec(address) ?? [];
-  return port === undefined ? address : `${host}:${await choosePort(host, port)}`;
+  return port === undefined ? address : `${host}:${await choosePort(purpose, host, port)}`;
 }
 
 /**
- * Returns the wanted port, or a free port if the wanted port is in use. The cluster reports all other problems.
- * @type {(host: string, wanted: string) => Promise<string>}
+ * Returns the wanted port, or a free port if the wanted port is in use.
+ * @type {(purpose: string, host: string, wanted: string) => Promise<string>}
  */
-async function choosePort(host, wanted) {
-  const server = createServer();
+async function choosePort(purpose, host, wanted) {
+  const server = createServer((socket) => socket.destroy());
   try {
     await once(server.listen(Number(wanted), host.replace(/^\[|\]$/g, '')), 'listening');
     return String(server.address().port);
   } catch (error) {
+    // The gateway explains any other problem, such as an unknown host, when it starts.
     if (error.code !== 'EADDRINUSE') return wanted;
-    const port = await choosePort(host, '0');
-    console.log(`Port ${wanted} is in use, so port ${port} takes its place.`);
+    const port = await choosePort(purpose, host, '0');
+    console.log(`The ${purpose} port ${wanted} is in use, so port ${port} takes its place.`);
     return port;
   } finally {
-    await once(server.close(), 'close');
+    server.close();
   }
 }

@@ -1,4 +1,4 @@
-// What only PM2, Kubernetes and certificates for roles need. You can ignore this file during development.
+// What a deployment needs: the ready signal for PM2, and the ids and ports for PM2, Kubernetes and certificates for roles.
 import cluster from 'node:cluster';
 import { X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';

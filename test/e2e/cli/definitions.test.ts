@@ -56,7 +56,7 @@ describe('rpcnet cluster check', () => {
     const { code, text } = await run('cluster', 'check', address);
     assert.match(
       text,
-      /^note: GreetingService\.greet has incompatible definitions at worker-1, worker-2 \(here\) and worker-3 \(there\): .*name/m,
+      /^note: GreetingService\.greet has one definition at worker-1, worker-2, and an incompatible one at worker-3: .*string in the first/m,
     );
     assert.equal(code, 0);
     const { problems, notes } = JSON.parse((await run('cluster', 'check', address, '--json')).text);
