@@ -1,7 +1,10 @@
 // Takes the pictures of the live page for the manual: npm run docs:pictures.
 // It runs a small cluster with real calls for two minutes, as long as the charts reach back, and kills a node before the end.
-import { execFileSync, fork } from 'node:child_process';
-import { mkdirSync } from 'node:fs';
+import { execFileSync, fork, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
 import { createDevelopmentAuthority } from 'rpcnet';
@@ -42,8 +45,32 @@ for (const colorScheme of ['light', 'dark']) {
   execFileSync('pngquant', ['--force', '--strip', '--speed=1', `--output=${path}`, path]);
   console.log(`wrote ${path}`);
 }
-await browser.close();
 for (const program of programs.values()) program.kill();
+await takePictureOfNewProject();
+await browser.close();
+
+/** Takes the picture of the guide's first page. It needs the default ports of `npm run dev`. */
+async function takePictureOfNewProject() {
+  const cwd = mkdtempSync(join(tmpdir(), 'rpcnet-picture-'));
+  execFileSync(process.execPath, ['dist/cli/rpcnet.js', 'init', cwd]);
+  const dev = spawn(process.execPath, ['scripts/dev.js'], { cwd, stdio: 'inherit' });
+  const calls = setInterval(
+    () => fetch('http://127.0.0.1:8080/greet?name=Ada').then((response) => response.text(), String),
+    200,
+  );
+  await sleep(10_000);
+  const small = await browser.newPage({ viewport: { width: 1_000, height: 520 }, deviceScaleFactor: 2 });
+  await small.goto('http://127.0.0.1:9700');
+  await sleep(8_000);
+  const path = 'docs/images/first-cluster.png';
+  await small.screenshot({ path });
+  execFileSync('pngquant', ['--force', '--strip', '--speed=1', `--output=${path}`, path]);
+  console.log(`wrote ${path}`);
+  clearInterval(calls);
+  dev.kill();
+  await once(dev, 'exit');
+  rmSync(cwd, { recursive: true });
+}
 
 /** Starts a program of the cluster, and returns what it says when it is ready. */
 async function start(nodeId, seeds = '') {

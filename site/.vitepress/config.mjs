@@ -5,65 +5,27 @@ import { posix } from 'node:path';
 const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1];
 const group = (text, pages) => ({ text, items: pages.map((page) => ({ text: titleOf(page), link: `/${page}` })) });
 
-const guide = [
-  group('Start', [
-    'README',
-    'docs/how-to/install',
-    'docs/concepts',
-    'docs/how-to/tutorial',
-    'examples/README',
-    'docs/how-to/from-rust',
-  ]),
-  group('Write a service', [
-    'docs/how-to/streams',
-    'docs/reference/errors',
-    'docs/reference/types',
-    'docs/how-to/without-generator',
-    'docs/how-to/threads',
-    'docs/how-to/interceptors',
-    'docs/how-to/testing',
-    'docs/how-to/development',
-    'docs/reference/generator',
-    'docs/how-to/changing-a-service',
-  ]),
-  group('Call a service', [
-    'docs/how-to/applications',
-    'docs/reference/call-options',
-    'docs/reference/retries',
-    'docs/reference/async-context',
-    'docs/how-to/server-and-client',
-  ]),
-  group('Run a cluster', [
-    'docs/how-to/workers',
-    'docs/how-to/microservices',
-    'docs/how-to/state',
-    'docs/reference/failures',
-    'docs/how-to/membership',
-  ]),
-  group('Serve HTTP', [
-    'docs/how-to/http',
-    'docs/how-to/browser',
-    'docs/how-to/models',
-    'docs/how-to/files',
-    'docs/how-to/python-workers',
-    'docs/how-to/bullmq',
-  ]),
-  group('Go to production', [
-    'docs/how-to/certificates',
-    'docs/how-to/deployment',
-    'docs/how-to/shutdown',
-    'SECURITY',
-    'docs/reference/limits',
-    'docs/reference/transports',
-  ]),
-  group('Monitor and debug', ['docs/how-to/operating', 'docs/reference/command-line', 'docs/how-to/troubleshooting']),
-  group('Reference', [
-    'docs/reference/metrics',
-    'docs/reference/performance',
-    'docs/reference/compatibility',
-    'docs/reference/upgrading',
-    'CHANGELOG',
-  ]),
+const index = readFileSync('docs/README.md', 'utf8');
+const sectionOf = (heading) => index.split(/^## /m).find((section) => section.startsWith(`${heading}\n`));
+const itemsOf = (markdown) =>
+  [...markdown.matchAll(/\[(.+?)\]\((.+?)\.md\)/g)].map(([, text, page]) => ({
+    text,
+    link: posix.join('/docs', page),
+  }));
+/** Each item of a section's list is a group of the sidebar. */
+const groupsOf = (heading) =>
+  [...sectionOf(heading).matchAll(/^- \*\*(.+?):\*\*(.*)/gm)].map(([, text, links]) => ({
+    text,
+    collapsed: true,
+    items: itemsOf(links),
+  }));
+
+/** The sidebar has the sections of the manual's index. */
+const manual = [
+  group('Start', ['README', 'docs/README', 'docs/concepts']),
+  { text: 'Guide', collapsed: false, items: itemsOf(sectionOf('Guide')) },
+  { text: 'How-to', items: groupsOf('How-to') },
+  { text: 'Reference', items: groupsOf('Reference') },
 ];
 
 /** The pages in the tables of the index, in its order. */
@@ -118,7 +80,9 @@ export default {
     },
     outline: [2, 3],
     nav: [
-      { text: 'Guide', link: '/docs/how-to/install' },
+      { text: 'Guide', link: '/docs/guide/1-first-cluster', activeMatch: '/docs/guide/' },
+      { text: 'How-to', link: '/docs/README#how-to', activeMatch: '/docs/how-to/' },
+      { text: 'Reference', link: '/docs/README#reference', activeMatch: '/docs/reference/' },
       { text: 'API', link: '/api/', activeMatch: '/api/' },
       { text: 'Internals', link: '/docs/internals/README' },
       { text: 'Changelog', link: '/CHANGELOG' },
@@ -126,7 +90,7 @@ export default {
     sidebar: {
       ...Object.fromEntries(internals.items.map(({ link }) => [link, [internals]])),
       '/api/': [{ text: 'API reference', items: entries.map((name) => ({ text: name, link: `/api/${name}/` })) }],
-      '/': guide,
+      '/': manual,
     },
   },
 };

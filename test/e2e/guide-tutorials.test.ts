@@ -17,7 +17,7 @@ describe('a reader who follows a page word by word sees what it shows', { concur
     ['docs/how-to/tutorial.md', OPENSSL, 'openssl'],
     ['docs/how-to/streams.md', CERTS],
     ['docs/how-to/microservices.md', CERTS],
-    ['docs/how-to/state.md', CERTS],
+    ['docs/how-to/cache.md', CERTS],
     ['docs/how-to/threads.md', CERTS],
     ['docs/how-to/membership.md', 'true'],
     ['docs/how-to/http.md', GENERATE, 'curl'],

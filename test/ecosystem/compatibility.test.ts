@@ -97,7 +97,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
         request.user = request.headers.user && { id: request.headers.user };
       });
       const { getRequestListener } = tool('@hono/node-server');
-      ${snippetOf('docs/how-to/http.md', 'Frameworks')}
+      ${snippetOf('docs/how-to/http-frameworks.md', 'Mount the HTTP gateway in a framework')}
       const pino = () => fastify.log;
       ${snippetOf('docs/how-to/logging.md', 'Use your own logger')}
       logger.warn('through pino', { field: 1 });

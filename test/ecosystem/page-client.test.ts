@@ -141,7 +141,7 @@ describe('a call of a page', NEEDS_PROGRAMS, () => {
 
 /** The location of the manual's block, in front of two gateways. */
 function nginxConfig(port: number, gateways: readonly string[]): string {
-  const [block] = codeBlocks(sectionOf(readDocument('docs/how-to/deployment.md'), 'Behind a proxy'), 'nginx');
+  const [block] = codeBlocks(readDocument('docs/how-to/proxy.md'), 'nginx');
   const location = /location \/ (\{[^}]*\})/.exec(block)[1].replace('127.0.0.1:8080', 'gateways');
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`);
   return `daemon off; master_process off; pid pid; events {}

@@ -8,7 +8,7 @@ import { freePorts } from '../support/free-ports.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
 
-describe('the site of the guide', needs('chromium'), () => {
+describe('the site of the manual', needs('chromium'), () => {
   const errors: string[] = [];
   let site: RunningProgram;
   let browser: Browser;

@@ -26,7 +26,8 @@ describe('the code blocks of the manual', () => {
     const cwd = generatorProject({ 'package.json': '{ "type": "module" }', 'tsconfig.json': JSON.stringify(TSCONFIG) });
     const untyped = new Map<string, string[]>();
     for (const page of pages) {
-      const files = filesOf(page, { hasContinuations: true });
+      // The blocks of the guide are edits of one project, which readme/guide builds.
+      const files = isGuide(page) ? new Map() : filesOf(page, { hasContinuations: true });
       for (const [name, code] of files) {
         writeIn(cwd, `${nameOf(page)}/${name}`, code);
         untyped.set(`${nameOf(page)}/${name}`, missingPackages(code));
@@ -58,14 +59,15 @@ describe('the code blocks of the manual', () => {
   });
 
   for (const page of pages) {
-    it(`compile in ${page}`, () => {
-      const isOfOtherPage = (line: string): boolean =>
-        pages.some((other) => other !== page && line.startsWith(`${nameOf(other)}/`));
-      assert.deepEqual(
-        problems.filter((line) => !isOfOtherPage(line)),
-        [],
-      );
-    });
+    if (!isGuide(page))
+      it(`compile in ${page}`, () => {
+        const isOfOtherPage = (line: string): boolean =>
+          pages.some((other) => other !== page && line.startsWith(`${nameOf(other)}/`));
+        assert.deepEqual(
+          problems.filter((line) => !isOfOtherPage(line)),
+          [],
+        );
+      });
 
     it(`are at most 77 columns wide, and printed tables 100, in ${page}`, () => {
       const blocks = [...readFileSync(join(REPOSITORY, page), 'utf8').matchAll(/^ *```(.*)\n([\s\S]*?)^ *```$/gm)];
@@ -83,6 +85,10 @@ describe('the code blocks of the manual', () => {
 function maxColumns(language: string, line: string): number {
   const isOutput = ['console', 'text', ''].includes(language) && !line.startsWith('$ ');
   return isOutput && /\S {2,}\S/.test(line) ? 100 : 77;
+}
+
+function isGuide(page: string): boolean {
+  return page.startsWith('docs/guide/');
 }
 
 /** The folder for a page's files. */

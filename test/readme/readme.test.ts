@@ -26,10 +26,9 @@ describe('a project made by rpcnet init', () => {
       [
         'git clone URL rpcnet && cd rpcnet',
         'npm ci && npm run demo',
+        'npm test',
         'npx rpcnet init ../hello',
         'cd ../hello && npm run dev',
-        "curl 'http://127.0.0.1:8080/greet?name=Ada'",
-        'npm test',
       ],
     );
   });
@@ -191,7 +190,7 @@ describe('the pool of the README', () => {
   /** Saves the files of a section and runs its commands, except for the last one, which it returns as `caller`. */
   async function paste(text: string): Promise<{ readonly workers: RunningProgram[]; readonly caller: string }> {
     const section = withPorts(text);
-    for (const [path, text] of Object.entries(printedFiles(section))) await project.write(`pool/${path}`, text);
+    for (const [path, code] of Object.entries(printedFiles(section))) await project.write(`pool/${path}`, code);
     const lines = String(codeBlocks(section, 'sh')[0]).trim().split('\n');
     const starts = String(lines.pop())
       .split(' & ')

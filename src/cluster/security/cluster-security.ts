@@ -104,7 +104,7 @@ export class ClusterSecurity {
     this.#expectNotLeft();
     if (this.#options.trust.keys?.isConfigured) {
       const message =
-        'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/how-to/membership.md describes';
+        'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/reference/certificates.md describes';
       throw new RpcError('FAILED_PRECONDITION', message);
     }
     return this.#rotateKey();

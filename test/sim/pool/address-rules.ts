@@ -58,7 +58,7 @@ function checkDelivery(history: History, { caller, service, worker, chosen, node
   // pool.md: "A call with an address is retried only at its worker, and is never hedged."
   if (nodeId !== undefined && nodeId !== worker) history.violate('address', `${text}, although it names ${nodeId}`);
   if (ownerOf === undefined) return;
-  // state.md: "callers briefly disagree about who owns a key". So only the caller's own view counts.
+  // sharded-state.md: "callers briefly disagree about who owns a key". So only the caller's own view counts.
   const owners = views.map((view) => ownerIn(view, service, ownerOf));
   if (!owners.includes(worker))
     history.violate('address', `${text}, although the owner of ${ownerOf} was ${[...new Set(owners)]}`);

@@ -39,7 +39,7 @@ function partsOf(call: Call): Call[] {
   }));
 }
 
-/** troubleshooting.md: each further attempt is logged with its reason and its worker. */
+/** reasons.md: each further attempt is logged with its reason and its worker. */
 function checkReasons(history: History, call: Call): void {
   const unused = call.furtherAttempts.filter(({ reason }) => isReason(reason)).map(({ to }) => to);
   const unexplained = call.runs.filter(({ process }) => {

@@ -86,9 +86,9 @@ function* ranOutOfTime(failed: FailedCall): Codes {
 
 function* outlivedCaller({ call }: FailedCall): Codes {
   const { closingAt, graceMs } = call.process;
-  // internals/shutdown.md: "Calls to workers that are left after `graceMs` fail with `CANCELLED`".
+  // reference/shutdown.md: "Calls to workers that are left after `graceMs` fail with `CANCELLED`".
   if (call.endedAt >= closingAt + graceMs - 1) yield 'CANCELLED';
-  // internals/shutdown.md: "Once the node serves no more calls, it sends no new ones". An interceptor can hold a call until then.
+  // reference/shutdown.md: "Once the node serves no more calls, it sends no new ones". An interceptor can hold a call until then.
   if (call.at + 20 >= closingAt) yield 'CANCELLED';
 }
 
@@ -97,7 +97,7 @@ function* hadNoWorker(failed: FailedCall): Codes {
   // pool.md: "a call waits for `waitForWorkerMs`, and then fails". Gossip takes some of that time.
   // pool.md: "While that worker is missing, unreachable or not ready, a call waits for `waitForWorkerMs`".
   if (call.withoutWorkerMs >= 8_000 && !hadOwner(call)) yield* noWorkerCodes(failed);
-  // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
+  // reference/shutdown.md: "a caller that is closing learns of new workers more slowly".
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: if the caller "is paused or cut off for more than five seconds", "any of its calls can fail".
   const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
@@ -110,7 +110,7 @@ function* hadNoWorker(failed: FailedCall): Codes {
     yield 'UNAVAILABLE';
 }
 
-/** state.md: "If the owner is full or unreachable, a call waits until the owner can accept it or is declared failed". */
+/** sharded-state.md: "If the owner is full or unreachable, a call waits until the owner can accept it or is declared failed". */
 function hadOwner(call: Call): boolean {
   if (call.ownerOf === undefined) return false;
   return viewsBetween(call.process, call.endedAt, call.endedAt).every(

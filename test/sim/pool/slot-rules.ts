@@ -73,7 +73,7 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const isQueued = call.runs.length === 0 && history.faultsFor(call, call.at, now).length === 0;
   const waitsSince = isQueued ? call.at : secondWorkerDueAt(history, call);
   if (waitsSince > now || call.runs.length > 1) return;
-  // internals/shutdown.md: "a caller that is closing learns of new workers more slowly".
+  // reference/shutdown.md: "a caller that is closing learns of new workers more slowly".
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
@@ -81,7 +81,7 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
     if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker))
       worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
-    // state.md: "If the owner is full or unreachable, a call waits", whichever other worker is free.
+    // sharded-state.md: "If the owner is full or unreachable, a call waits", whichever other worker is free.
     if (!mayGoTo(call, worker, [now - limitMs, now])) continue;
     const text = `waits although ${worker.name} has been free for ${limitMs} ms; ejected: [${ejectedWorkers}]`;
     history.violate(isQueued ? 'idleSlot' : 'secondWorker', text, call);

@@ -50,13 +50,20 @@ describe('every document', () => {
     });
   }
 
-  test('is linked from the README, or from the index of the internals', () => {
-    const readme = readDocument('README.md');
-    const index = readDocument('docs/internals/README.md');
+  test('is linked from the index of the manual, or from the index of the internals', () => {
+    const isListed = (name: string): boolean =>
+      isInternal(name)
+        ? readDocument('docs/internals/README.md').includes(`(${basename(name)})`)
+        : readDocument('docs/README.md').includes(`(${name})`);
     assert.deepEqual(
-      inDocs.filter((name) =>
-        isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
-      ),
+      inDocs.filter((name) => name !== 'README.md' && !isListed(name)),
+      [],
+    );
+  });
+
+  test('of the guide has no link into the internals', () => {
+    assert.deepEqual(
+      inDocs.filter((name) => name.startsWith('guide/') && readDocument(`docs/${name}`).includes('internals/')),
       [],
     );
   });

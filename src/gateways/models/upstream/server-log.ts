@@ -80,7 +80,7 @@ export class ServerLog {
     if (this.#warnedServers.has(fields.server)) return;
     keepRecent(this.#warnedServers, { key: fields.server, value: true, limit: MAX_WARNED_SERVERS });
     const message =
-      'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/how-to/models.md';
+      'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/how-to/llm-failover.md';
     this.#logger.warn(message, fields);
   }
 }
