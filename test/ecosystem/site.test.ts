@@ -38,10 +38,10 @@ describe('the site of the manual', needs('chromium'), () => {
   });
 
   for (const [term, path] of [
-    ['sharding', 'state'],
-    ['circuit breaker', 'workers'],
-    ['at most once', 'failures'],
-    ['certificate authority', 'certificates'],
+    ['sharding', 'how-to/state'],
+    ['circuit breaker', 'reference/pool'],
+    ['at most once', 'reference/failures'],
+    ['certificate authority', 'reference/certificates'],
   ])
     it(`lists docs/${path}.md first in a search for "${term}"`, async () => {
       await page.goto('/', { waitUntil: 'networkidle' });
