@@ -46,3 +46,20 @@ test('--import-extension wins over tsconfig', async () => {
   await rpcnetGen(cwd, '-i', 'compute.rpc.ts', '--import-extension', 'none');
   assert.match(readFileSync(join(cwd, 'src/generated/compute/client.ts'), 'utf8'), /'\.\/codec';/u);
 });
+
+for (const [config, options, unread] of [
+  ['{ "compilerOptions": ', {}, 'tsconfig.json'],
+  ['{ "extends": "@company/missing" }', {}, '@company/missing'],
+  ['{ "extends": "@company/missing" }', { importExtension: 'js' }],
+  ['{ "extends": "@company/missing", "compilerOptions": { "moduleResolution": "bundler" } }', {}],
+  ['// only a comment', {}],
+])
+  test(`the tsconfig ${config} with ${JSON.stringify(options)} gets ${unread ? 'a' : 'no'} warning`, async () => {
+    const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'tsconfig.json': config });
+    const { warnings, written } = await generate({ cwd, input: 'compute.rpc.ts', ...options });
+    assert.deepEqual(
+      warnings.map(({ file, message }) => `${file}: ${message}`),
+      unread ? [`tsconfig.json: could not read ${unread}, so generated imports end in .js`] : [],
+    );
+    assert.ok(written.length > 0);
+  });

@@ -150,6 +150,14 @@ describe('a property with a default that a transformation deletes', () => {
       assert.deepEqual(await received([{ limit: 0 }, {}], list(old), list(next)), [{ fee: 7 }, { limit: 100, fee: 7 }]);
     });
 
+  it("stays deleted with zod's overwrite, whose trim() is still no default", async () => {
+    const user = z.object({ name: z.string().trim(), role: z.string().default('member') });
+    const guest = user.overwrite(({ name }) => ({ name }));
+    assert.deepEqual(await received({ name: ' Ann ' }, guest, guest), { name: 'Ann' });
+    const older = z.object({ name: z.string() }).overwrite(({ name }) => ({ name }));
+    assert.deepEqual(await received({ name: 'Ann' }, older, user), { name: 'Ann', role: 'member' });
+  });
+
   it('stays deleted at any depth', async () => {
     const Tree = z.object({ plan: Plan.optional(), next: z.lazy(() => Tree).optional() });
     const endless = () => z.object({ plan: Plan.optional(), next: z.lazy(endless).optional() });
