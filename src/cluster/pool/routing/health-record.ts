@@ -89,9 +89,11 @@ export class HealthRecord {
     this.#callsToMiss = MISSED_CALLS_PER_PEER * Math.max(this.peers.size - 1, 1);
   }
 
-  /** Counts a call of the pool, and returns whether that call has ended a prolonged ejection. */
-  missCall(now: number): boolean {
-    if (this.#callsToMiss === 0 || --this.#callsToMiss > 0) return false;
+  /** Counts calls that went to peers, and returns whether they have ended a prolonged ejection. */
+  missCalls(count: number, now: number): boolean {
+    if (this.#callsToMiss === 0) return false;
+    this.#callsToMiss = Math.max(0, this.#callsToMiss - count);
+    if (this.#callsToMiss > 0) return false;
     this.ejectedUntil = Math.min(this.ejectedUntil, Math.max(this.ejectedAt + this.ejectionMs, now));
     return true;
   }

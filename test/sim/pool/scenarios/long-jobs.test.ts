@@ -31,11 +31,11 @@ async function start(capacity) {
   }
   await network.advance(2_000);
   const calls = [];
-  async function submit(count, { ms, everyMs, timeoutMs = 30_000 }) {
+  async function submit(count, { ms, everyMs, timeoutMs = 30_000, nodeId }) {
     for (let left = count; left > 0; left--) {
       const call = caller.workers
         .channel()
-        .unary(method, Buffer.from(JSON.stringify({ id: calls.length, ms })), { timeoutMs });
+        .unary(method, Buffer.from(JSON.stringify({ id: calls.length, ms })), { timeoutMs, nodeId });
       calls.push(call.catch(() => (scene.failedCount += Number(ms > 0))));
       await network.advance(everyMs);
     }
@@ -74,6 +74,27 @@ describe('a worker with one slot', () => {
     await scene.submit(30, jobs);
     assert.deepEqual(scene.ejected(), []);
     assert.ok(scene.runCountAtW0(20) >= 4);
+  });
+});
+
+describe('a healthy worker that gets a corrupt job every ten minutes', () => {
+  it('is not ejected if those jobs name it', async () => {
+    const scene = await start(1);
+    await scene.submit(8, { ms: 0, everyMs: 600_000, nodeId: 'w0' });
+    assert.deepEqual(scene.ejected(), []);
+  });
+});
+
+describe('a worker that has recovered after hours', () => {
+  it('gets a job that would otherwise wait', async () => {
+    const scene = await start(1);
+    scene.fault = 'throws';
+    // The pause is longest right after a lost trial.
+    while (scene.failedCount < 10) await scene.submit(1, { ms: 1_000, everyMs: 120_000 });
+    scene.fault = undefined;
+    await scene.submit(4, { ms: 60_000, everyMs: 0, timeoutMs: 100_000 });
+    await scene.drain();
+    assert.equal(scene.failedCount, 10);
   });
 });
 
