@@ -1,5 +1,22 @@
-import { continued, type OpenEjection, roundMeasurements } from './ejections.ts';
-import type { FailedCall, NodeIds } from './worker-health.ts';
+import { continued, type Ejection, type OpenEjection, roundMeasurements } from './ejections.ts';
+import { NO_WORKERS, type NodeIds } from './node-ids.ts';
+
+/** A call that failed because of its worker, with what users are told if it causes an ejection. */
+export interface FailedCall extends Ejection {
+  readonly startedAt: number;
+  /**
+   * If the call failed by being too slow, the age in milliseconds at which it counted as too slow.
+   * Absent if the call ended with an error of the worker.
+   */
+  readonly lateAfterMs?: number | undefined;
+  /**
+   * Whether another worker could have taken the call, and the call has timed out or has failed with
+   * an error that does not allow a retry.
+   */
+  readonly isLost?: boolean;
+  /** The workers that could have taken the call, including the one that failed it. Default: all. */
+  readonly peers?: NodeIds | undefined;
+}
 
 /**
  * The circuit breaker of one worker: its failure share, and the times of its ejection and its probe.
@@ -10,7 +27,7 @@ export class HealthRecord {
    * The workers that could have taken this worker's last failed call. While the worker is ejected,
    * this is the largest such set among its failed calls.
    */
-  peers: NodeIds = new Set();
+  peers: NodeIds = NO_WORKERS;
   /**
    * The share of recent calls that failed, as a moving average from 0 to 1. Each call has a weight
    * of one fifth, so the fifth failure in a row ejects a worker.

@@ -15,10 +15,10 @@
  */
 import { hashText } from '../../../base/util/hash-text.ts';
 import type { CandidatePool } from './candidates.ts';
+import type { NodeIds } from './node-ids.ts';
 import { chooseByHash } from './rendezvous.ts';
 import { firstAfter } from './strategies.ts';
 import type { LiveWorker } from './worker.ts';
-import type { NodeIds } from './worker-health.ts';
 
 /**
  * Identifies the one worker that a call must reach: a node by its id, or the owner of a key. A call
