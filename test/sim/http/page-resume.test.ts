@@ -9,10 +9,16 @@ import { Client, defineService, intercept, RpcError, stream } from '../../../src
 import { TestNetwork } from '../../../src/testing.ts';
 
 const input = z.object({ seen: z.int() });
-const feeds = defineService('Feeds', {
-  feed: { input, output: stream(z.int()), idempotent: true },
-  job: { input, output: stream(z.int()) },
-});
+const feeds = defineService(
+  'Feeds',
+  {
+    feed: { input, output: stream(z.int()), idempotent: true },
+    job: { input, output: stream(z.int()) },
+  },
+  { error: z.object({ limit: z.int() }) },
+);
+/** A service that only passes the streams of `Feeds` on. */
+const fronts = defineService('Fronts', { feed: { input, output: stream(z.int()), idempotent: true } });
 const ITEMS = Array.from({ length: 20 }, (_, index) => index + 1);
 const resume = (_, last) => ({ seen: last });
 /** This function is only right for an original request, like the function of the README. */
@@ -27,9 +33,10 @@ const WAYS = {
 
 /**
  * Starts a gateway and workers, which send an item each second. `beforeItem` gets the item and the
- * name of its worker.
+ * name of its worker. `route` has the route's options, or is a function that returns them.
+ * `front` starts the service `Fronts`, which the gateway then serves, and returns the gateway's target.
  */
-async function startSite(t, { route = {}, workerCount = 1, beforeItem = () => {}, toTarget = (node) => node }) {
+async function startSite(t, { route = {}, workerCount = 1, beforeItem = () => {}, toTarget = (node) => node, front }) {
   const network = new TestNetwork();
   const wait = (ms) => new Promise((resolve) => network.clock.schedule(ms, resolve));
   const join = (nodeId, more) => joinCluster({ nodeId, runtime: network.host(nodeId), seeds: ['gateway:1'], ...more });
@@ -47,9 +54,11 @@ async function startSite(t, { route = {}, workerCount = 1, beforeItem = () => {}
   };
   const node = await network.run(join('gateway', { listen: 'gateway:1' }));
   for (let index = 0; index < workerCount; index++) await network.run(site.startWorker());
-  const target = await network.run(Promise.resolve(toTarget(node, network)));
+  const target = await network.run(Promise.resolve(front ? front(node, join) : toTarget(node, network)));
   const gateway = new HttpGateway(target, { runtime: network.host('gateway') });
-  gateway.routes('', feeds.methods, { feed: () => route, job: () => route });
+  const options = () => (typeof route === 'function' ? route(node) : route);
+  if (front) gateway.routes('', fronts.methods, { feed: options });
+  else gateway.routes('', feeds.methods, { feed: options, job: options });
   const fetch = async (url, init) => {
     const { signal } = site.line;
     signal.throwIfAborted();
@@ -209,5 +218,121 @@ describe("a page's stream", () => {
     const onItem = (count) => count === 3 && site.network.kill(site.runs[0]);
     const { error } = await read(site, { resumeTimeoutMs: 0 }, { method: 'job', onItem });
     assert.deepEqual([site.runs.length, error.code], [1, 'UNAVAILABLE']);
+  });
+});
+
+describe("a page's count of crashes", () => {
+  const endless = { resume, resumeTimeoutMs: 0 };
+  const passOn = (node, options = {}) =>
+    fronts.implement({ feed: (request, { signal }) => node.client(feeds).feed(request, { signal, ...options }) });
+  const atWorker = async (node, join) => {
+    await join('front', { tags: { role: 'worker' }, services: [passOn(node)] });
+    return node;
+  };
+
+  /** Starts a site whose workers die instead of sending an item that `isDeadly`, and are replaced. */
+  async function startDeadlySite(t, isDeadly, options) {
+    const victims = [];
+    const beforeItem = (item, worker) => {
+      if (!isDeadly(item)) return undefined;
+      victims.push(worker);
+      site.network.kill(worker);
+      void site.wait(10_000).then(site.startWorker);
+      return new Promise(() => {});
+    };
+    const site = await startSite(t, { workerCount: 8, beforeItem, ...options });
+    return Object.assign(site, { victims });
+  }
+
+  for (const [where, front, limit] of [
+    ['in the gateway', (node) => passOn(node), 3],
+    ['that resumes its own call', (node) => passOn(node, { resume }), 4],
+    ['at a worker', atWorker, 7],
+  ])
+    for (const [patience, options] of Object.entries({ 'by default': { resume }, 'without a time limit': endless }))
+      it(`stops a deadly request behind a service ${where} at ${limit} workers, ${patience}`, async (t) => {
+        const site = await startDeadlySite(t, (item) => item === 4, { front });
+        const { items, error } = await read(site, options);
+        assert.deepEqual([items, error.code], [[1, 2, 3], 'UNAVAILABLE']);
+        assert.match(error.message, /lost two workers/);
+        assert.ok(site.victims.length <= limit, `It took down ${site.victims}`);
+      });
+
+  it('ignores crashes behind a service that follow an item', async (t) => {
+    const deadlyItems = new Set([5, 10, 15]);
+    const site = await startDeadlySite(t, (item) => deadlyItems.delete(item), { front: (node) => passOn(node) });
+    assert.deepEqual([await read(site, endless), site.victims.length], [WHOLE, 3]);
+  });
+
+  it("ignores a handler's own UNAVAILABLE behind a service", async (t) => {
+    const beforeItem = () => (site.runs.length < 12 ? Promise.reject(new RpcError('UNAVAILABLE', 'Busy')) : undefined);
+    const site = await startSite(t, { beforeItem, front: (node) => passOn(node) });
+    assert.deepEqual(await read(site, endless), WHOLE);
+  });
+
+  it("ignores an error of the route's function", async (t) => {
+    let failures = 0;
+    const route = () => (failures++ < 5 ? Promise.reject(new RpcError('UNAVAILABLE', 'No session store')) : {});
+    assert.deepEqual(await read(await startSite(t, { route }), endless), WHOLE);
+  });
+
+  it("includes the crashes of a call that the route's function makes", async (t) => {
+    const route = (node) => node.client(feeds).feed({ seen: 0 }).next();
+    const site = await startDeadlySite(t, () => true, { route });
+    const { error } = await read(site, endless);
+    assert.deepEqual([error.code, site.victims.length], ['UNAVAILABLE', 2]);
+  });
+});
+
+describe("a refusal of a page's stream", () => {
+  const QUOTA = { code: 'RESOURCE_EXHAUSTED', details: { limit: 10 }, retryAfterMs: 3_600_000 };
+  const refuse = ({ code, ...options } = QUOTA) => Promise.reject(new RpcError(code, 'Ten a day', options));
+  const partsOf = ({ code, details, retryAfterMs }) => ({ code, details, retryAfterMs });
+
+  for (const [patience, options] of Object.entries({ default: {}, limited: { resumeTimeoutMs: 60_000 } })) {
+    it(`is thrown at once if the route asks for a pause beyond the page's ${patience} patience`, async (t) => {
+      const route = t.mock.fn(() => refuse());
+      const { error } = await read(await startSite(t, { route }), { resume, ...options });
+      assert.deepEqual([partsOf(error), route.mock.callCount()], [QUOTA, 1]);
+    });
+
+    it(`is thrown after the page's ${patience} patience if it comes from every worker`, async (t) => {
+      const site = await startSite(t, { beforeItem: () => refuse() });
+      assert.deepEqual(partsOf((await read(site, { resume, ...options })).error), QUOTA);
+      assert.ok(site.runs.length > 3);
+    });
+  }
+
+  it('is thrown by a page that relies on the resume of the route', async (t) => {
+    let isRefused = false;
+    const site = await startSite(t, { route: () => (isRefused ? refuse() : { resume }) });
+    const onItem = () => {
+      isRefused = true;
+      site.line.abort();
+      site.line = new AbortController();
+    };
+    assert.deepEqual(partsOf((await read(site, {}, { onItem })).error), QUOTA);
+  });
+
+  it('keeps its details and its pause if its code is UNAVAILABLE', async (t) => {
+    const outage = { ...QUOTA, code: 'UNAVAILABLE' };
+    const { error } = await read(await startSite(t, { route: () => refuse(outage) }), { resume });
+    assert.deepEqual(partsOf(error), outage);
+  });
+
+  for (const [when, retryAfterMs, options] of [
+    ['its pause is short', 20_000, {}],
+    ['the page has no time limit', 3_600_000, { resumeTimeoutMs: 0 }],
+  ])
+    it(`by the route is outlasted if ${when}`, async (t) => {
+      let refusals = 0;
+      const route = () => (refusals++ < 2 ? refuse({ ...QUOTA, retryAfterMs }) : {});
+      assert.deepEqual(await read(await startSite(t, { route }), { resume, ...options }), WHOLE);
+    });
+
+  it('by one worker lets the page find another', async (t) => {
+    const beforeItem = (_, worker) => (worker === site.runs[0] ? refuse() : undefined);
+    const site = await startSite(t, { workerCount: 3, beforeItem });
+    assert.deepEqual(await read(site, { resume }), WHOLE);
   });
 });
