@@ -6,10 +6,13 @@ import type { IncomingMessage } from 'node:http';
 import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { describe, it, type TestContext } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { Deferred } from '../../src/base/util/wait.ts';
+import { httpClient } from '../../src/browser.ts';
 import { HttpGateway } from '../../src/http.ts';
 import { createDevelopmentCertificates, defineService, RpcError, stream } from '../../src/index.ts';
 import { startGateway } from '../../src/models.ts';
@@ -18,12 +21,14 @@ import { MockModelServer, readEvents, TOKENS } from '../support/mock-model-serve
 import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
 import { needs } from './shell.ts';
 
-const [BLOCK = ''] = codeBlocks(readDocument('docs/how-to/proxy.md'), 'nginx');
+const PAGE = readDocument('docs/how-to/proxy.md');
+const [BLOCK = '', UPSTREAM_BLOCK = ''] = codeBlocks(PAGE, 'nginx');
 const FILE = Buffer.alloc(30_000_000);
 const { ca, node: identity } = await createDevelopmentCertificates();
 const media = defineService('Media', {
   convert: { input: stream(z.instanceof(Uint8Array)), output: stream(z.number()) },
 });
+const feeds = defineService('Feeds', { count: { input: z.object({ seen: z.int() }), output: stream(z.int()) } });
 
 describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 }, () => {
   it('passes an upload of 30 MB, and its progress while the job runs', async (t) => {
@@ -41,7 +46,10 @@ describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 
     for (let round = 0; round < 5; round++) {
       assert.match(await answerOf(await upload('/private', FILE)), /^401 .*Log in/);
       assert.match(await answerOf(await upload('/small', FILE)), /^413 .*more than 1000 bytes/);
-      assert.match(await answerOf(await chat('/v1/chat/completions', FILE, 'wrong')), /^401 .*key is wrong/);
+      assert.match(
+        await answerOf(await chat('/v1/chat/completions', FILE, { authorization: 'Bearer wrong' })),
+        /^401 .*key is wrong/,
+      );
       assert.match(await answerOf(await chat('/v1/chat/completions', FILE)), /^413 .*more than 1000 bytes/);
     }
   });
@@ -59,6 +67,51 @@ describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 
     assert.deepEqual([events.text, events.isDone], [TOKENS.join(''), true]);
   });
 });
+
+describe('the upstream block of the manual', { ...needs('nginx'), timeout: 120_000 }, () => {
+  it('keeps every page reading while two gateways restart one after the other', async (t) => {
+    const gateways = [await startFeed(t), await startFeed(t)];
+    const addresses = gateways.map(({ address }) => address);
+    const upstream = UPSTREAM_BLOCK.replace(/10\.0\.0\.\d:8080/gu, () => addresses.shift());
+    assert.deepEqual(addresses, []);
+    const [, target] = /`proxy_pass http:\/\/(gateways;.*?);`/u.exec(PAGE);
+    const post = await startNginx(t, target, upstream);
+    const fetch = async (url, { body, headers }) => {
+      const response = await post(new URL(url).pathname, body, Object.fromEntries(new Headers(headers)));
+      return new Response(Readable.toWeb(response), { status: response.statusCode, headers: response.headers });
+    };
+    const api = httpClient('http://gateways', { fetch });
+    const pages = Array.from({ length: 20 }, () =>
+      api.stream('count', { seen: 0 }, { resume: (_, seen) => ({ seen }) }),
+    );
+    t.after(() => Promise.all(pages.map((page) => page.return())));
+    await Promise.all(pages.map((page) => page.next()));
+    for (const { gateway, address } of gateways) {
+      await gateway.close({ graceMs: 0 });
+      // nginx must find the port closed, and sends its requests to the gateways in turn.
+      for (const _ of gateways) await text(await post('/missing', ''));
+      await startFeed(t, address, 1_000);
+    }
+    // Only a restarted gateway sends a number above 1,000.
+    await Promise.all(
+      pages.map(async (page) => {
+        while ((await page.next()).value <= 1_000);
+      }),
+    );
+  });
+});
+
+/** Starts a gateway with an endless stream of numbers, which are above `least`. */
+async function startFeed(t: TestContext, listen = '127.0.0.1:0', least = 0) {
+  const service = feeds.implement({
+    async *count({ seen }, { signal }) {
+      for (let next = Math.max(seen, least) + 1; ; next++) yield await sleep(200, next, { signal });
+    },
+  });
+  const gateway = new HttpGateway(service).route('/count', feeds.methods.count);
+  t.after(() => gateway.close({ graceMs: 0 }));
+  return { gateway, address: await gateway.listen(listen) };
+}
 
 function startUploads(t: TestContext, mayEnd?: Promise<void>): Promise<string> {
   const service = media.implement({
@@ -91,8 +144,11 @@ async function startModels(t: TestContext, server: MockModelServer): Promise<str
   return new URL(gateway.url).host;
 }
 
-/** Runs the block with only its two addresses changed, and returns what posts through it. */
-async function startNginx(t: TestContext, gateway: string) {
+/**
+ * Runs the block with only its two addresses changed, and returns what posts through it. `upstream`
+ * is a further block.
+ */
+async function startNginx(t: TestContext, gateway: string, upstream = '') {
   const folder = mkdtempSync(join(tmpdir(), 'nginx-'));
   const socketPath = join(folder, 'socket');
   assert.match(BLOCK, /listen 443 .*127\.0\.0\.1:8080/su);
@@ -102,7 +158,7 @@ async function startNginx(t: TestContext, gateway: string) {
     .join(' ');
   writeFileSync(
     join(folder, 'nginx.conf'),
-    `daemon off; master_process off; pid pid; events {} http { access_log off; ${paths}\n${block}\n}`,
+    `daemon off; master_process off; pid pid; events {} http { access_log off; ${paths}\n${upstream}\n${block}\n}`,
   );
   writeFileSync(join(folder, 'fullchain.pem'), identity.cert);
   writeFileSync(join(folder, 'privkey.pem'), identity.key);
@@ -114,13 +170,13 @@ async function startNginx(t: TestContext, gateway: string) {
     rmSync(folder, { recursive: true });
   });
   await until(() => existsSync(join(folder, 'pid')));
-  return async (path: string, body: string | Buffer, key = 'key'): Promise<IncomingMessage> => {
+  return async (path: string, body: string | Buffer, headers = {}): Promise<IncomingMessage> => {
     const sent = request({
       socketPath,
       path,
       method: 'POST',
       ca: ca.cert,
-      headers: { authorization: `Bearer ${key}` },
+      headers: { authorization: 'Bearer key', ...headers },
     });
     const [[response]] = await Promise.all([once(sent, 'response'), once(sent.end(body), 'finish')]);
     return response;
