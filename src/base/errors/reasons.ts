@@ -18,7 +18,7 @@ const SENTENCES = {
   worker_full: 'The worker had no free slot, or was not ready.',
   worker_paused: 'The worker asked for a pause, as a read-only node does.',
   method_missing: 'The worker lacks the method, or has an incompatible definition.',
-  request_too_new: "The worker's definition is too old for the request.",
+  request_too_new: "The worker's definition is older or stricter than the caller's.",
   calls_fail: "Most of the worker's calls fail.",
   calls_slow: "The worker's calls hang, or take far longer than usual.",
   high_error_rate: 'The worker returns far more errors of any code than the others.',
