@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { REASONS } from '../../../../src/base/errors/reasons.ts';
 import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
@@ -37,6 +38,24 @@ describe('the metrics of a node', () => {
         `labels of ${name}`,
       );
     }
+  });
+
+  it('start at 0 for every reason of a refusal, and of a further attempt of a called service', async () => {
+    const text = await textOfBusyNode();
+    const countsOf = (prefix: string) =>
+      Object.fromEntries(
+        [...text.matchAll(new RegExp(`^${prefix}reason="(\\w+)"\\} (\\d+)$`, 'gm'))].map(([, reason, count]) => [
+          reason,
+          Number(count),
+        ]),
+      );
+    const zeros = (reasons: readonly string[]) => Object.fromEntries(reasons.map((reason) => [reason, 0]));
+    const refusals = tableRows(sectionOf(readDocument('docs/reference/metrics.md'), 'Refused calls')).slice(1);
+    assert.deepEqual(countsOf('rpcnet_server_refused_calls_total\\{'), {
+      ...zeros(refusals.map(([reason = '']) => reason.replaceAll('`', ''))),
+      unknownMethod: 1,
+    });
+    assert.deepEqual(countsOf('rpcnet_client_further_attempts_total\\{rpc_service="W",'), zeros(Object.keys(REASONS)));
   });
 
   it('say how long its certificate lasts', async () => {

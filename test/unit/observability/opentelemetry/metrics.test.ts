@@ -44,7 +44,7 @@ it('the metrics of calls reach an exporter of OpenTelemetry', async () => {
   const refused = metricOf('rpcnet.server.refused_calls');
   assert.ok(refused?.dataPointType === DataPointType.SUM && refused.isMonotonic);
   assert.deepEqual(
-    refused.dataPoints.map(({ attributes, value }) => ({ ...attributes, value })),
+    refused.dataPoints.filter(({ value }) => value > 0).map(({ attributes, value }) => ({ ...attributes, value })),
     [{ reason: 'unknownMethod', value: 1 }],
   );
   assert.equal(metricOf('rpcnet.server.active_calls')?.dataPointType, DataPointType.GAUGE);
