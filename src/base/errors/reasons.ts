@@ -58,3 +58,20 @@ export function recordedReasonOf(error: Error): Reason | undefined {
 }
 
 const REASONS_BY_ERROR = new WeakMap<Error, Reason>();
+
+/** Why a server has refused a call, so that the call reached no handler. */
+export type RefusalReason = (typeof REFUSAL_REASONS)[number];
+
+/** Every {@link RefusalReason}. */
+export const REFUSAL_REASONS = [
+  'serverFull',
+  'serviceFull',
+  'connectionFull',
+  'memoryFull',
+  'readOnly',
+  'notServing',
+  'unknownMethod',
+  'otherDefinition',
+  'late',
+  'metadata',
+] as const;
