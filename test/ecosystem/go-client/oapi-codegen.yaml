@@ -1,0 +1,7 @@
+package: main
+output: client.go
+generate:
+  models: true
+  client: true
+output-options:
+  nullable-type: true
