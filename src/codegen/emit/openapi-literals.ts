@@ -1,4 +1,3 @@
-import { claimName } from '../identifiers.ts';
 import type { LiteralValue } from '../model.ts';
 import type { JsonSchema } from './openapi-scalars.ts';
 
@@ -13,7 +12,7 @@ export function literalsSchema(literals: readonly LiteralValue[], isMember: bool
   const numbers = values.filter((value) => typeof value === 'number');
   const booleans = values.filter((value) => typeof value === 'boolean');
   const members: JsonSchema[] = [];
-  if (strings.length > 0) members.push({ type: 'string', enum: strings, 'x-enum-varnames': constantNames(strings) });
+  if (strings.length > 0) members.push(stringsSchema(strings));
   if (numbers.length > 0) members.push(numbersSchema(numbers));
   if (booleans.length > 0) members.push(booleansSchema(booleans, isMember || members.length > 0));
   return members.length > 1 ? { anyOf: members } : (members[0] ?? { not: {} });
@@ -35,9 +34,8 @@ export function literalJson(value: LiteralValue): string | number | boolean {
 
 function numbersSchema(values: readonly number[]): JsonSchema {
   if (values.every(Number.isSafeInteger)) return { type: 'integer', format: 'int64', enum: values };
-  // The Python generators cannot read an `enum` with fractions. They ignore `not`, so the double
-  // negation hides the values from them, and validators still check them.
-  return { type: 'number', format: 'double', not: { not: { enum: values } } };
+  // The Python generators cannot read an `enum` with fractions.
+  return { type: 'number', format: 'double', ...hiddenEnum(values) };
 }
 
 /**
@@ -50,17 +48,17 @@ function booleansSchema(values: readonly boolean[], isMember: boolean): JsonSche
     : { const: values[0] };
 }
 
-/**
- * Returns names for the constants of an enum if a generator would give two of them the same name,
- * as it would for `'m' | 'M'`. Otherwise returns `undefined`, and the generator chooses the names.
- */
-function constantNames(values: readonly string[]): readonly string[] | undefined {
+/** A generator would give two values of `'m' | 'M'` the same constant, so such an enum is hidden. */
+function stringsSchema(values: readonly string[]): JsonSchema {
   const names = values.map((value) => (value.toUpperCase().match(/[\p{L}\p{N}]+/gu) ?? []).join('_'));
   // Generators have names of their own for values such as `<`.
   const words = names.filter((name) => name !== '');
-  if (new Set(words).size === words.length) return undefined;
-  const takenNames = new Set<string>();
-  return names.map((name) => claimName(takenNames, /^\p{L}/u.test(name) ? name : `VALUE${name}`));
+  return { type: 'string', ...(new Set(words).size === words.length ? { enum: values } : hiddenEnum(values)) };
+}
+
+/** Generators ignore `not`, so a double negation hides the values from them. Validators still check them. */
+function hiddenEnum(values: readonly (string | number)[]): JsonSchema {
+  return { not: { not: { enum: values } } };
 }
 
 /**

@@ -32,6 +32,15 @@ describe('an error that a handler throws after its call has ended', () => {
     ['is logged as a warning', 'unary', (later) => () => later().then(fail)],
     ['is logged although an interceptor has copied the call', 'unary', (later) => () => later().then(fail), [copying]],
     [
+      'is logged if it comes from a stream behind an interceptor',
+      'serverStreaming',
+      (later) =>
+        async function* () {
+          yield await later().then(fail);
+        },
+      [copying],
+    ],
+    [
       'is logged if it is the cause of an RpcError',
       'unary',
       (later) => () =>
@@ -72,6 +81,7 @@ describe('an error that a handler throws after its call has ended', () => {
       'unary',
       (later) => () => later().then(() => Promise.reject(new RpcError('NOT_FOUND', 'No order'))),
     ],
+    ['has read its remaining time', 'unary', (later) => (_, context) => later(context.remainingMs()).then(fail)],
     ['has called callOptions()', 'unary', (later) => (_, context) => later(context.callOptions()).then(fail)],
     [
       'has returned a Node.js stream, which the server destroys',
