@@ -29,6 +29,24 @@ export function startStream(response: ServerResponse): ServerResponse {
   return response;
 }
 
+/**
+ * Sends an event in an HTTP chunk of its own, as vLLM does. On Node.js 24, `response.write` would
+ * join the events of a late step into one chunk, which makes them far cheaper for some routers.
+ */
+export function writeEvent({ req: request, socket }: ServerResponse, event: string): void {
+  if (socket?.writableCorked === 0) {
+    socket.cork();
+    process.nextTick(() => socket.uncork());
+  }
+  // HTTP/1.0 has no chunks.
+  socket?.write(request.httpVersion === '1.0' ? event : `${Buffer.byteLength(event).toString(16)}\r\n${event}\r\n`);
+}
+
+export function endStream(response: ServerResponse): void {
+  for (const event of END_EVENTS.split(/(?<=\n\n)/u)) writeEvent(response, event);
+  response.end();
+}
+
 export function toEvent(delta: object, finishReason: string | null = null): string {
   const choices = [{ index: 0, delta, logprobs: null, finish_reason: finishReason }];
   return `data: ${JSON.stringify({ ...HEAD, object: 'chat.completion.chunk', choices })}\n\n`;
