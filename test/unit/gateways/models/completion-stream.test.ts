@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import fc from 'fast-check';
 import { CompletionRequest } from '../../../../src/gateways/models/dialects/completion-request.ts';
 import { CompletionStream } from '../../../../src/gateways/models/dialects/completion-stream.ts';
 import { JsonBody } from '../../../../src/gateways/models/dialects/json-body.ts';
@@ -188,6 +189,68 @@ describe('a streamed completion', () => {
     first.pass(event({ content: 'The' }));
     const stream = streamOf(CHAT, true, first);
     assert.deepEqual([stream.pass(event({ reasoning: ' end' })), /as reasoning/.test(`${stream.failure}`)], ['', true]);
+  });
+});
+
+describe('events that differ only in their token', () => {
+  const DELTAS = {
+    text: (content) => ({ content }),
+    reasoning: (reasoning) => ({ reasoning }),
+    reasoning_content: (text) => ({ content: null, reasoning_content: text }),
+    'a tool call': (text) => ({ tool_calls: [{ index: 0, function: { arguments: text } }] }),
+  };
+
+  for (const [kind, deltaOf] of Object.entries(DELTAS)) {
+    it(`are not parsed, even if the token has an escape (${kind})`, (t) => {
+      const stream = streamOf(CHAT, false);
+      for (const token of ['One', ' two']) stream.pass(event(deltaOf(token)));
+      const events = Buffer.concat([' three', '\n', '"', 'é'].map((token) => event(deltaOf(token))));
+      const parse = t.mock.method(JSON, 'parse');
+      assert.deepEqual([stream.pass(events), stream.chunks], [String(events), 6]);
+      assert.deepEqual(
+        parse.mock.calls.map((call) => call.arguments[0]),
+        ['"\\n"', '"\\""'],
+      );
+    });
+
+    it(`are still invalid if the token is not a JSON string (${kind})`, () => {
+      for (const token of ['\\', '\\x', '"', '\t']) {
+        const stream = streamOf(CHAT, false);
+        for (const earlier of ['One', ' two']) stream.pass(event(deltaOf(earlier)));
+        assert.equal(stream.pass(Buffer.from(String(event(deltaOf('@'))).replace('@', token))), '');
+        assert.match(`${stream.failure}`, /not a JSON object/);
+      }
+    });
+  }
+
+  it('leave a stream in the same state as events that are all parsed', () => {
+    const mixedDeltas = [
+      (text) => ({ content: text, reasoning: 'Hm' }),
+      (text) => ({ reasoning: text, reasoning_content: text }),
+      (text) => ({ reasoning: text, refusal: 'No' }),
+    ];
+    const run = fc.tuple(
+      fc.constantFrom(...Object.values(DELTAS), ...mixedDeltas),
+      fc.array(fc.constantFrom('a', ' b', '', ' ', '\n', '"', '\\', 'é😀', 'reasoning'), {
+        maxLength: 20,
+        size: 'max',
+      }),
+    );
+    const stateOf = (stream) => [stream.chunks, stream.progress, stream.whyNotResumable, restOf(stream)];
+    fc.assert(
+      fc.property(fc.array(run, { maxLength: 4 }), fc.boolean(), (runs, resumes) => {
+        const [stream, parsed] = [streamOf(CHAT, resumes), streamOf(CHAT, resumes)];
+        for (const [index, delta] of runs.flatMap(([deltaOf, tokens]) => tokens.map(deltaOf)).entries()) {
+          // A field that differs in each event keeps every template from matching.
+          const expected = parsed.pass(event({ serial: index, ...delta })).replace(/"serial":\d+,/g, '');
+          assert.deepEqual([stream.pass(event(delta)), stateOf(stream)], [expected, stateOf(parsed)]);
+        }
+        const last = Buffer.from(
+          'data: {"choices":[],"usage":{"completion_tokens":1,"completion_tokens_details":{}}}\n\n',
+        );
+        assert.equal(streamOf(CHAT, resumes, stream).pass(last), streamOf(CHAT, resumes, parsed).pass(last));
+      }),
+    );
   });
 });
 
