@@ -155,6 +155,14 @@ for (const isSecure of [false, true])
         assert.deepEqual([await read(call), pieces], [{ text: 'abc', failure: undefined }, ['abc']]);
       });
 
+    it("are joined only up to the size of a sidecar's frame", async (t) => {
+      const { call, request, socket } = await (await startServer(t)).start();
+      const pieces = recordPieces(request);
+      socket.write(headOf() + chunksOf(...Array(30).fill('x'.repeat(1_000))) + LAST_CHUNK);
+      assert.equal((await read(call)).text.length, 30_000);
+      assert.ok(pieces.every(({ length }) => length <= 12_288));
+    });
+
     it('are still joined after a read that ends within a size line or a CRLF', async (t) => {
       const { start } = await startServer(t);
       const data = 'x'.repeat(17);

@@ -26,6 +26,14 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
     assert.equal(headers.get('request-id'), headers.get('x-request-id') ?? '');
   });
 
+  it('returns chunks whose buffers hold nothing else', async (t) => {
+    const body = JSON.stringify({ model: 'smol', stream: true, messages: [{ role: 'user' }] });
+    const response = await (await started(t)).fetch('http://any/v1/chat/completions', { method: 'POST', body });
+    const extraBytes = new Set();
+    for await (const chunk of response.body) extraBytes.add(chunk.buffer.byteLength - chunk.length);
+    assert.deepEqual([...extraBytes], [0]);
+  });
+
   it('routes by model and resumes, as a gateway does', async (t) => {
     const { servers, fetch } = await started(t);
     let breaks = 0;

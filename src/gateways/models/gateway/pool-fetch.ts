@@ -227,7 +227,7 @@ function toStream(
       while (!part.done && part.value.length === 0) part = await parts.next();
       const { done, value } = part;
       aborted.throwIfAborted();
-      if (!done) return controller.enqueue(typeof value === 'string' ? Buffer.from(value) : value);
+      if (!done) return controller.enqueue(withOwnMemory(typeof value === 'string' ? Buffer.from(value) : value));
       await finishStream(status);
       controller.close();
     } catch (cause) {
@@ -239,6 +239,14 @@ function toStream(
     { pull, cancel: () => finishStream() },
     { highWaterMark: READ_AHEAD_BYTES, size: ({ length }) => length },
   );
+}
+
+/** A small buffer is a view of Node's pool, whose `buffer` also holds the bytes of other responses. */
+function withOwnMemory(bytes: Uint8Array): Uint8Array {
+  if (bytes.buffer.byteLength === bytes.length) return bytes;
+  const copy = Buffer.allocUnsafeSlow(bytes.length);
+  copy.set(bytes);
+  return copy;
 }
 
 function toResponse(content: ResponseBody, { status, headers }: SentResponse): Response {
