@@ -9,7 +9,7 @@ import { after, before, describe, it } from 'node:test';
 import { buildSync } from 'esbuild';
 
 const ROOT = join(import.meta.dirname, '../..');
-const PREVIOUS_RELEASE = '874bb7f3';
+const PREVIOUS_RELEASE = '6833784e';
 
 const SCENARIOS = {
   service: 'a service and its client work on the nodes of the other copy',
