@@ -1,7 +1,8 @@
 /**
  * The closed list of reasons why a call gets a further attempt, why a stream moves, and why a
  * caller avoids a worker. Logs, metrics, spans, `error.attempts` and the dashboard show these
- * names, so a name must never change. `docs/reference/reasons.md` lists the same names and sentences.
+ * names, so a name must never change. `docs/reference/reasons.md` lists the same names and
+ * sentences.
  */
 const SENTENCES = {
   connection_lost: 'The connection to the worker broke.',

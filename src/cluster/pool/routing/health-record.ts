@@ -19,8 +19,8 @@ export interface FailedCall extends Ejection {
 }
 
 /**
- * The circuit breaker of one worker: its failure share, and the times of its ejection and its probe.
- * `WorkerHealth` compares these records, and decides when to eject.
+ * The circuit breaker of one worker: its failure share, and the times of its ejection and its
+ * probe. `WorkerHealth` compares these records, and decides when to eject.
  */
 export class HealthRecord {
   /**
