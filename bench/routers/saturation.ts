@@ -51,8 +51,11 @@ async function chooseStreamCount(plan: Plan): Promise<number> {
   const capacity = await withRouter(gateway, { ...plan, streams: MAX_STREAMS }, findCapacity);
   const streams = 100 * Math.round((OVERLOAD * capacity) / TOKENS_PER_SECOND / 100);
   console.log(`rpcnet gateway --server delivers about ${Math.round(capacity)} tokens a second on this machine.`);
-  if (streams > 0 && streams <= MAX_STREAMS) return streams;
-  throw new Error('The limit on open files is too low to saturate the gateway: raise ulimit -Hn, or pass --streams');
+  if (streams === 0)
+    throw new Error('The limit on open files is too low to saturate the gateway: raise ulimit -Hn, or pass --streams');
+  if (streams > MAX_STREAMS)
+    console.log(`An overload needs ${streams} streams, but only ${MAX_STREAMS} can be open. The gateway may keep up.`);
+  return Math.min(streams, MAX_STREAMS);
 }
 
 /**
