@@ -54,7 +54,10 @@ async function chooseStreamCount(plan: Plan): Promise<number> {
   if (streams === 0)
     throw new Error('The limit on open files is too low to saturate the gateway: raise ulimit -Hn, or pass --streams');
   if (streams > MAX_STREAMS)
-    console.log(`An overload needs ${streams} streams, but only ${MAX_STREAMS} can be open. The gateway may keep up.`);
+    console.log(
+      `An overload needs at least ${streams} streams, but this run has only ${MAX_STREAMS}, so the gateway may keep up. ` +
+        'For more streams, raise ulimit -Hn and pass --streams.',
+    );
   return Math.min(streams, MAX_STREAMS);
 }
 
@@ -103,7 +106,7 @@ async function withRouter<T>(
 }
 
 /**
- * The measurement starts when the streams reach the gateway's capacity. The rest of the clients
+ * The measurement starts when two thirds of the streams have arrived. The rest of the clients
  * arrive during the measurement, because a router that has stopped accepting looks healthy to the
  * clients that are already connected.
  */
