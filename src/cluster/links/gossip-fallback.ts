@@ -74,7 +74,7 @@ export class GossipFallback {
   /** Tests whether UDP reaches a member, unless a test is already running. */
   test(nodeId: string): void {
     const path = this.#udpPathOf(nodeId);
-    if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#testUdpPath(path);
+    if (path !== undefined && !path.isTesting) void this.#testUdpPath(path);
   }
 
   /**
@@ -150,8 +150,7 @@ export class GossipFallback {
     try {
       await (this.#blockedPaths.has(path) ? this.#testBlockedPath(path) : this.#testOpenPath(path));
     } catch (thrown) {
-      const { code, message } = RpcError.from(thrown);
-      path.isUnsupported = code === 'UNIMPLEMENTED';
+      const { message } = RpcError.from(thrown);
       runtime.logger.debug('could not test the UDP path to a node', { nodeId, reason: message });
       if (this.#isCurrentPath(path) && !isActive(swim.node(nodeId)?.state ?? 'left')) this.forget(nodeId);
     } finally {
@@ -161,8 +160,7 @@ export class GossipFallback {
   }
 
   async #testOpenPath(path: UdpPath): Promise<void> {
-    // First check that the peer supports the fallback. An older release rejects this call. It would
-    // ignore the echoes, so its UDP path would wrongly look blocked.
+    // First check that the peer responds at all.
     await this.#sendState(path, 'unknown');
     if (await this.#isEchoed(path, ECHOES_PER_TEST)) return;
     await this.#sendState(path, 'blocked');
@@ -280,8 +278,6 @@ interface UdpPath {
   packets: number;
   testedAt: number;
   isTesting?: boolean;
-  /** Whether the member runs an older release that cannot tunnel gossip. */
-  isUnsupported?: boolean;
   echoed?: Deferred<void>;
   nextTest?: ScheduledTask;
 }

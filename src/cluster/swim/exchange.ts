@@ -38,8 +38,8 @@ export interface MemberVersion {
 
 /** One member's entry in a digest, which is the summary of a view that a sync request carries. */
 export interface DigestEntry extends MemberVersion {
-  /** A checksum of the member's addresses and tags. Nodes of older releases do not send it. */
-  readonly checksum?: number;
+  /** A checksum of the member's addresses and tags. */
+  readonly checksum: number;
 }
 
 /**
@@ -164,8 +164,7 @@ function readAcceptedReply(reader: ByteReader): JoinReply {
   const encodedEpochFloor = reader.readVarint();
   const members = readRecords(reader);
   const hasMore = reader.readUint8() === 1;
-  // Seeds of older releases do not send their current time. Use their start time as a lower bound.
-  const presentEpoch = reader.remaining === 0 ? sender.epoch : readEpoch(reader);
+  const presentEpoch = readEpoch(reader);
   return {
     kind: 'accepted',
     version,
@@ -356,14 +355,14 @@ function readSenderRecord(reader: ByteReader): MemberRecord {
 function writeDigestEntry(writer: ByteWriter, entry: DigestEntry): void {
   writeLengthPrefixed(writer, () => {
     writeDigestBody(writer, entry);
-    if (entry.checksum !== undefined) writer.writeUint32(entry.checksum);
+    writer.writeUint32(entry.checksum);
   });
 }
 
 function readDigestEntry(reader: ByteReader): DigestEntry {
   return readLengthPrefixed(reader, () => {
     const digestEntry = readDigestBody(reader);
-    return reader.remaining < 4 ? digestEntry : { ...digestEntry, checksum: reader.readUint32() };
+    return { ...digestEntry, checksum: reader.readUint32() };
   });
 }
 

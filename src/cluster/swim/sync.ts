@@ -246,7 +246,7 @@ function isBehind(stored: Member, entry: DigestEntry): boolean {
  * the member announce a higher version with the true data.
  */
 function differsFromDigest(stored: Member, entry: DigestEntry, senderId: string): boolean {
-  if (entry.checksum === undefined || stored.state !== 'alive' || entry.state !== 'alive') return false;
+  if (stored.state !== 'alive' || entry.state !== 'alive') return false;
   return compareVersions(entry, stored) === 0 && entry.checksum !== checksumOf(stored, senderId);
 }
 

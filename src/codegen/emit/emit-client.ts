@@ -10,15 +10,14 @@ export function emitClient(file: FileWriter): void {
   const className = `${file.names.stem}Client`;
   file.doc(doc.length > 0 ? doc : [`Calls ${name}.`]);
   file.block(`export class ${className} {`, () => {
-    file.line(`readonly #channel: ${file.runtimeType(file.isLegacy ? 'Channel' : 'ClientChannel')};`);
+    file.line(`readonly #channel: ${file.runtimeType('ClientChannel')};`);
     file.line(`#connection: ${file.runtimeType('Client')} | undefined;`);
     file.line();
-    const exampleChannel = file.isLegacy ? 'a cluster client' : '`workers.channel()`';
     file.doc([
-      `@param channel makes the calls, for example a \`Client\` or ${exampleChannel}. Closing this client leaves it open.`,
+      `@param channel makes the calls, for example a \`Client\` or \`workers.channel()\`. Closing this client leaves it open.`,
     ]);
     file.block(`constructor(channel: ${file.runtimeType('Channel')}) {`, () =>
-      file.line(`this.#channel = ${file.isLegacy ? 'channel' : file.call('expectChannel', 'channel')};`),
+      file.line(`this.#channel = ${file.call('expectChannel', 'channel')};`),
     );
     file.line();
     file.doc(['Connects to one server. Close the client to close the connection.']);

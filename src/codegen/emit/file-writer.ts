@@ -14,12 +14,6 @@ export interface ImportOptions {
    */
   readonly runtimeModule: string;
   readonly importExtension: ImportExtension;
-  /**
-   * Emits the code that version 0.3.0 generated, which `--check` also accepts. In that code,
-   * options do not allow `undefined`, clients do not validate their channel, and the types of
-   * methods do not name their kinds. Its `codec.ts` is the same as that of versions up to 0.6.0.
-   */
-  readonly isLegacy?: boolean;
 }
 
 /**
@@ -42,11 +36,6 @@ export class FileWriter implements TypeNames {
     this.constants = new Constants([...names.declared, 'MORE', DESCRIBED_TYPES]);
   }
 
-  /** See {@link ImportOptions.isLegacy}. */
-  get isLegacy(): boolean {
-    return this.#options.isLegacy === true;
-  }
-
   /** Imports a function or constant of the runtime library, and returns its local name. */
   runtime(name: string): string {
     return this.#addImport(name, this.#options.runtimeModule, 'value');
@@ -63,7 +52,7 @@ export class FileWriter implements TypeNames {
    */
   optionsType(name: string, typeArguments = ''): string {
     const typeText = `${this.runtimeType(name)}${typeArguments}`;
-    return this.isLegacy ? typeText : `${this.runtimeType('AllowUndefined')}<${typeText}>`;
+    return `${this.runtimeType('AllowUndefined')}<${typeText}>`;
   }
 
   /** Imports a function of the runtime library, and returns the code that calls it. */

@@ -1,7 +1,7 @@
 /**
  * The clock on which deadlines pass from the server's thread to a worker thread.
  *
- * This clock has the scale of `process.hrtime`, which version 0.6.0 expects. The two threads can run
+ * This clock has the scale of `process.hrtime`. The two threads can run
  * different versions, because a bundled server takes the thread's code from the installed package.
  */
 import { performance } from 'node:perf_hooks';
@@ -27,8 +27,7 @@ export function describeServerClock(): ServerClock {
 }
 
 /** Returns how far {@link linkNow} is ahead of `performance.now()` in this worker thread. */
-export function clockOffsetMs(server: ServerClock | undefined): number {
-  if (server === undefined) return HRTIME_OFFSET_MS;
+export function clockOffsetMs(server: ServerClock): number {
   // In Node.js, all threads share a clock. In Bun, a thread's clock counts from the thread's start.
   // The difference of the time origins would be an unsafe correction: both are wall-clock times, so
   // a step of the wall clock could make every deadline appear to have passed.

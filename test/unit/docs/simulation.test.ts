@@ -12,7 +12,7 @@ test('the example of docs/internals/simulation.md runs, and finds the crash', as
   const folder = await mkdtemp(join(tmpdir(), 'rpcnet-simulation-'));
   context.after(() => rm(folder, { recursive: true }));
   const file = join(folder, 'example.mts');
-  await writeFile(file, code.replace("'./src/", `'${pathToFileURL(REPOSITORY).href}/src/`));
+  await writeFile(file, code.replace("'./", `'${pathToFileURL(REPOSITORY).href}/`));
   const log = context.mock.method(console, 'log', () => undefined);
   await import(pathToFileURL(file).href);
   const [[took], [failed]] = log.mock.calls.map((call) => call.arguments) as [[string], [string[]]];
@@ -21,7 +21,7 @@ test('the example of docs/internals/simulation.md runs, and finds the crash', as
 });
 
 test('docs/internals/simulation.md names every rule of the checkers, and no other', () => {
-  const folder = join(REPOSITORY, 'src', 'testing', 'simulation');
+  const folder = join(REPOSITORY, 'test', 'support', 'simulation');
   const source = readdirSync(folder)
     .map((name) => readFileSync(join(folder, name), 'utf8'))
     .join('\n');

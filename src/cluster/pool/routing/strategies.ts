@@ -4,9 +4,6 @@ import { partitionPoint } from '../../../base/util/lists.ts';
 import { type Affinity, AffinityChoice } from './affinity.ts';
 import type { Candidate } from './candidate.ts';
 
-// Programs can import these types from this file of the package.
-export type { Candidate };
-
 /**
  * A load balancing strategy, which chooses one of several workers for a call.
  *

@@ -6,8 +6,7 @@ import { hasType } from '../dialects/dialect.ts';
 import { type ResponseHead, type ResponsePart, UNLISTED_PATH } from '../relay/relay-method.ts';
 import type { Output, ResponseReader } from '../responses/response-reader.ts';
 import { KEEP_ALIVE_COMMENT } from '../responses/server-events.ts';
-import { serverFailed, serverReportedError } from '../responses/server-failure.ts';
-import { REFUSED_WITH_503 } from '../upstream/upstream-call.ts';
+import { serverFailed } from '../responses/server-failure.ts';
 
 /** The settings and callbacks that an {@link Exchange} gets from the request that it belongs to. */
 export interface ExchangeSettings {
@@ -214,10 +213,7 @@ function asServerError(error: RpcError): RpcError {
   // The worker does not expose this path, so its model server never received the request.
   if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH))
     return changedError(error, { notTaken: true });
-  // A sidecar of the snapshot before 0.1.0 (commit 2dc8f708) reports a 503 as `notTaken`, although
-  // its server may have run the request. Convert that error back into a 503 response.
-  if (!error.notTaken || error.message !== REFUSED_WITH_503) return error;
-  return serverReportedError({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });
+  return error;
 }
 
 /**

@@ -10,7 +10,7 @@ import {
   type RetryRules,
 } from '../../../rpc/retry/retry-policy.ts';
 import { outcomeOf } from '../responses/server-failure.ts';
-import { ACCEPTS_NO_CONNECTIONS, CANNOT_BE_REACHED, REFUSED_WITH_503 } from '../upstream/upstream-call.ts';
+import { ACCEPTS_NO_CONNECTIONS, CANNOT_BE_REACHED } from '../upstream/upstream-call.ts';
 
 /**
  * The retry policy of a request to model servers. An idempotent request moves to another server
@@ -74,7 +74,6 @@ function refineReason(reason: Reason, error: RpcError): Reason {
   const { message } = error;
   if (message.endsWith(ACCEPTS_NO_CONNECTIONS)) return 'server_accepts_no_connections';
   if (message.startsWith(CANNOT_BE_REACHED)) return 'worker_unreachable';
-  if (message === REFUSED_WITH_503) return 'server_error';
   if (reason === 'request_too_new') return 'server_refused';
   if (outcomeOf(error) === 'stalled') return 'server_stalled';
   return reason === 'retryable_error' ? 'server_error' : reason;

@@ -23,7 +23,7 @@ export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMeth
 
 /**
  * A request for {@link listMethod} that makes the worker refresh the list from its server before it
- * responds. Workers up to version 0.2.0 treat it like an empty request.
+ * responds.
  */
 export const FRESH_LIST: Uint8Array = Uint8Array.of(1);
 

@@ -20,7 +20,7 @@ import { addresses, epochs, nodeIds, plain, tagSets, uint32s } from './arbitrari
 
 const states = fc.constantFrom('alive' as const, 'suspect' as const, 'failed' as const, 'left' as const);
 const versions = { nodeId: nodeIds, epoch: epochs, incarnation: uint32s, state: states };
-const digestEntries = fc.oneof(plain(versions), plain({ ...versions, checksum: uint32s }));
+const digestEntries = plain({ ...versions, checksum: uint32s });
 const records: fc.Arbitrary<MemberRecord> = plain({
   nodeId: nodeIds,
   epoch: epochs,

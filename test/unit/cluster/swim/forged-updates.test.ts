@@ -4,7 +4,6 @@ import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
 import { hashText } from '../../../../src/base/util/hash-text.ts';
 import {
-  joinReplyCodec,
   type SyncReply,
   syncReplyCodec,
   syncRequestCodec,
@@ -225,23 +224,6 @@ describe('a list that is longer than a node sends', () => {
       send(limit);
       assert.throws(() => send(limit + 1), /is too long/);
     });
-});
-
-describe('the join reply of an older seed, which does not tell its time', () => {
-  it('counts the start of that seed as the time', () => {
-    const reply = {
-      kind: 'accepted',
-      version: 1,
-      sender: recordOf('seed'),
-      epochFloor: undefined,
-      members: [],
-      hasMore: false,
-    } as const;
-    const writer = new ByteWriter();
-    joinReplyCodec.encode({ ...reply, presentEpoch: 0 }, writer);
-    const read = joinReplyCodec.decode(new ByteReader(writer.take().subarray(0, -1)));
-    assert.equal(read.kind === 'accepted' && read.presentEpoch, EPOCH);
-  });
 });
 
 function sendOverWire(reply: SyncReply): SyncReply {

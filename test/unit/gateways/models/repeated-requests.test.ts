@@ -1,7 +1,6 @@
 // Where the gateway repeats a request, on virtual time. The workers stand in for sidecars.
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createRelayRefusal } from '../../../../src/base/errors/rpc-error.ts';
 import { chatEvents, TOKENS } from '../../../support/mock-model-server.ts';
 import { eventsThenBreak, failing, hanging, unreachable, VirtualModels } from '../../../support/virtual-models.ts';
 
@@ -82,17 +81,6 @@ describe('an event stream of another path that breaks', () => {
     models.onNextRequest(eventsThenBreak('data: 1\n\n'));
     await assert.rejects(models.send('/jobs', { method: 'GET' }), /terminated/);
     assert.equal(models.runs.length, 1);
-  });
-});
-
-describe('a POST to another path', () => {
-  it('runs once, even if an early sidecar reports the status 503 as a refusal', async () => {
-    const models = await VirtualModels.start(['a', 'b'], { tags: { 'path:/jobs': '' } });
-    models.onNextRequest(async function* () {
-      yield Promise.reject(createRelayRefusal('The model server responded with 503', { retryAfterMs: 1_000 }));
-    });
-    const [status] = await models.send('/jobs', { method: 'POST', body: '{}' });
-    assert.deepEqual([status, models.runs.length], [503, 1]);
   });
 });
 
