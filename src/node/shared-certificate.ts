@@ -12,16 +12,16 @@ import { parseCertificates } from '../transports/certs/pem.ts';
  */
 export function withSharedCertificate(options: ClusterOptions, cert: Pem): ClusterOptions {
   if (options?.authorize !== undefined || options?.joinToken !== undefined) return options;
-  const legacyCertificate = findFirstReleaseCertificate(cert);
-  if (legacyCertificate === undefined) return options;
+  const sharedCertificate = findSharedCertificate(cert);
+  if (sharedCertificate === undefined) return options;
   return {
     ...options,
     authorize: ({ nodeId, certificate }) =>
-      certificate !== undefined && (legacyCertificate.equals(certificate.raw) || isValidForNode(certificate, nodeId)),
+      certificate !== undefined && (sharedCertificate.equals(certificate.raw) || isValidForNode(certificate, nodeId)),
   };
 }
 
-function findFirstReleaseCertificate(cert: Pem): Buffer | undefined {
+function findSharedCertificate(cert: Pem): Buffer | undefined {
   try {
     const [{ issuer, raw }] = parseCertificates(cert, 'cert');
     return issuer.startsWith('CN=RpcNet development CA ') && raw.includes(LOCALHOST_NAME_DER) ? raw : undefined;
@@ -33,7 +33,7 @@ function findFirstReleaseCertificate(cert: Pem): Buffer | undefined {
 }
 
 /**
- * The DER encoding of `CN=localhost` as a PrintableString, which identifies certificates of the
- * first release. Later releases write a UTF8String.
+ * The DER encoding of `CN=localhost` as a PrintableString, which identifies a shared
+ * certificate. A certificate that names its node has a UTF8String.
  */
 const LOCALHOST_NAME_DER = Buffer.from('\x06\x03\x55\x04\x03\x13\x09localhost', 'latin1');

@@ -34,8 +34,7 @@ export function reportFurtherAttempt(
   { logger, meter }: { readonly logger: Logger; readonly meter: ClientMeter },
   { method, options, reason, from, to, code }: FurtherAttempt,
 ): void {
-  // The meter lacks this method if it belongs to a node of an older copy of the package.
-  meter.recordFurtherAttempt?.(method, reason);
+  meter.recordFurtherAttempt(method, reason);
   const traceId = traceIdOf(options.metadata ?? NO_METADATA);
   callLoggerOf(logger).debug('a call gets a further attempt', {
     method,

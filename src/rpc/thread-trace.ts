@@ -13,16 +13,13 @@ export interface ThreadTrace {
   readonly isTrusted: boolean;
 }
 
-/**
- * Returns the trace of a call from its `HandlerContext`, or undefined without tracing. The tracing
- * of another installed version of RpcNet may set only `isTraceTrusted`.
- */
+/** Returns the trace of a call from its `HandlerContext`, or undefined without tracing. */
 export function threadTraceOf(context: {
-  readonly isTraceTrusted?: boolean;
+  readonly isTraceTrusted: boolean;
   readonly traceForThread?: () => Metadata;
 }): ThreadTrace | undefined {
-  const { isTraceTrusted: isTrusted = true, traceForThread } = context;
-  return traceForThread === undefined && isTrusted ? undefined : { fields: traceForThread?.() ?? {}, isTrusted };
+  const { isTraceTrusted: isTrusted, traceForThread } = context;
+  return traceForThread && { fields: traceForThread(), isTrusted };
 }
 
 /** Runs a task in the tracing context that `fields` describe. */

@@ -1,5 +1,5 @@
-// npm installs a second copy of the package if a dependency asks for another version. The two copies
-// then call internal members of each other's objects, so renaming such a member breaks programs.
+// npm installs a second copy of the package if a dependency asks for another version. Such copies
+// share only public interfaces, and what would need more is refused.
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
@@ -9,18 +9,13 @@ import { after, before, describe, it } from 'node:test';
 import { buildSync } from 'esbuild';
 
 const ROOT = join(import.meta.dirname, '../..');
-const PREVIOUS_RELEASE = '6833784e';
+const PREVIOUS_RELEASE = '7f33962f';
 
 const SCENARIOS = {
   service: 'a service and its client work on the nodes of the other copy',
   codec: 'a codec reads bytes with the reader of the other copy',
   batched: 'batched() handles the calls of the other copy',
-  threaded: 'threaded() handles, refuses and cancels the calls of the other copy',
-  gateway: 'an HttpGateway calls workers through a node of the other copy',
-  clusterClient: 'a ClusterClient calls the workers in a cluster of the other copy',
-  ejection: 'a ClusterClient retries calls and ejects a worker in a registry of the other copy',
   nodes: 'a node joins and leaves a cluster of the other copy',
-  telemetry: 'metrics count the calls at a server of the other copy',
 };
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', PREVIOUS_RELEASE], { cwd: ROOT }).status === 0;
@@ -42,6 +37,9 @@ describe('this version and the previous release in one process', { skip }, () =>
     it(`${title}, which is older`, () => checkScenario(previous, ROOT, scenario));
     it(`${title}, which is newer`, () => checkScenario(ROOT, previous, scenario));
   }
+
+  it('register refuses threaded() of the older copy, and says to install one copy', () =>
+    checkScenario(ROOT, previous, 'threaded'));
 
   it('a bundle passes its deadline to a thread of the installed copy, which is older', (t) =>
     checkBundle(t, ROOT, previous));
@@ -68,6 +66,5 @@ function checkBundle(t, bundledCopy, installedCopy) {
   const alias = { rpcnet: join(bundledCopy, 'dist/index.js') };
   buildSync({ entryPoints: [source], outfile, alias, bundle: true, platform: 'node', format: 'esm' });
   const remainingMs = Number(execFileSync(process.execPath, [outfile], { encoding: 'utf8', timeout: 60_000 }));
-  // With version 0.6.0 on either side, a pause of a thread can extend the deadline.
   assert.ok(remainingMs > 0 && remainingMs < 35_000, `${remainingMs}`);
 }

@@ -59,7 +59,7 @@ function lineOf([name, symbol]: [string, TS.Symbol]): string {
   return `  ${name}${members.length > 0 ? `: ${members.sort().join(' ')}` : ''}\n`;
 }
 
-/** Follows every name in the exported declarations. What a class or an interface inherits from need not be exported itself, nor what only deprecated names refer to. */
+/** Follows every name in the exported declarations. What a class or an interface inherits from need not be exported itself. */
 function hiddenTypes(checker: TS.TypeChecker, exported: ReadonlySet<TS.Symbol>, folder: string): string[] {
   const seen = new Set<TS.Symbol>();
   const hidden = new Set<string>();
@@ -67,22 +67,17 @@ function hiddenTypes(checker: TS.TypeChecker, exported: ReadonlySet<TS.Symbol>, 
     if (seen.has(symbol)) return;
     seen.add(symbol);
     for (const declaration of symbol.declarations ?? []) {
-      if (!declaration.getSourceFile().fileName.startsWith(folder) || isDeprecated(declaration)) continue;
+      if (!declaration.getSourceFile().fileName.startsWith(folder)) continue;
       const isImportable = (ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.Export) !== 0;
       if (isImportable && !isBase && !exported.has(symbol)) hidden.add(symbol.name);
       walk(declaration, false);
     }
   };
   const walk = (node: TS.Node, isBase: boolean): void => {
-    if (isDeprecated(node)) return;
     const symbol = ts.isIdentifier(node) ? checker.getSymbolAtLocation(node) : undefined;
     if (symbol) visit(targetOf(checker, symbol), isBase);
     ts.forEachChild(node, (child) => walk(child, isBase || ts.isHeritageClause(child)));
   };
   for (const symbol of exported) visit(symbol, false);
   return [...hidden].sort();
-}
-
-function isDeprecated(node: TS.Node): boolean {
-  return ts.getJSDocDeprecatedTag(node) !== undefined;
 }

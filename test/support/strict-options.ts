@@ -3,7 +3,7 @@ import ts from 'typescript-6';
 
 /**
  * Lists the optional properties that refuse `undefined` in the parameters of these modules' exports, as `function: parameter.property`.
- * Deprecated exports do not count, nor do objects with a required method, which are parts and not options.
+ * Objects with a required method do not count, because they are parts and not options.
  */
 export function strictOptions(root, files) {
   const options = { strict: true, exactOptionalPropertyTypes: true, module: ts.ModuleKind.NodeNext, types: ['node'] };
@@ -13,9 +13,8 @@ export function strictOptions(root, files) {
   const found = new Set();
   const isOwn = ({ declarations = [] }) =>
     declarations.some((node) => !node.getSourceFile().fileName.includes('/node_modules/'));
-  const isCurrent = (symbol) => !symbol.getJsDocTags().some(({ name }) => name === 'deprecated');
   const isOptional = ({ flags }) => (flags & ts.SymbolFlags.Optional) !== 0;
-  const membersOf = (type) => type.getProperties().filter((symbol) => isOwn(symbol) && isCurrent(symbol));
+  const membersOf = (type) => type.getProperties().filter(isOwn);
   const alternatives = (type) => (type.isUnion() ? type.types : [type]);
 
   function visitValue(path, given) {
@@ -32,14 +31,13 @@ export function strictOptions(root, files) {
     }
   }
   function visitFunction(name, type) {
-    for (const signature of [...type.getCallSignatures(), ...type.getConstructSignatures()].filter(isCurrent))
+    for (const signature of [...type.getCallSignatures(), ...type.getConstructSignatures()])
       for (const parameter of signature.parameters)
         if (parameter.name !== 'method') visitValue(`${name}: ${parameter.name}`, checker.getTypeOfSymbol(parameter));
   }
   for (const path of paths)
     for (const exported of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(path)))) {
       const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
-      if (!isCurrent(symbol)) continue;
       for (const type of [checker.getTypeOfSymbol(symbol), checker.getDeclaredTypeOfSymbol(symbol)]) {
         visitFunction(exported.name, type);
         for (const member of membersOf(type))

@@ -9,10 +9,7 @@ import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG_PREFIX, PATH_TAG_PREFIX, SERVER_TAG
 
 /** A model server as operators see it. */
 export interface ModelServerStatus {
-  /**
-   * The server's `host:port`. Absent if the node runs its model itself, or is a sidecar of an
-   * earlier version.
-   */
+  /** The server's `host:port`. Absent if the node runs its model itself. */
   readonly address?: string;
   /** The names of the server's first few models, or its paths if it has no models. */
   readonly models: string;

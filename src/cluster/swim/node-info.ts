@@ -39,9 +39,8 @@ export interface NodeInfo {
   readonly gossipAddress: string;
   readonly tags: Tags;
   /**
-   * The names of the services that the node has registered, in ascending order. Absent if the node
-   * does not announce them, because it runs version 0.2.0 or earlier, or because its tags are too
-   * large to leave space for the names.
+   * The names of the services that the node has registered, in ascending order. Absent if the
+   * node's tags are too large to leave space for the names.
    */
   readonly services?: readonly string[];
   /**

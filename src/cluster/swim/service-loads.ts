@@ -1,6 +1,6 @@
 /**
  * Encodes the load of each service, for a node that has several services. The loads are appended to
- * the body of a ping or an ack, where nodes of earlier releases skip them silently.
+ * the body of a ping or an ack.
  */
 import type { ByteReader } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';

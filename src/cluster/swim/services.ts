@@ -1,7 +1,6 @@
 /**
- * A node announces the names of its services in a reserved tag, so that nodes of earlier releases
- * pass the names on without understanding them. Applications never see that tag, and get
- * `NodeInfo.services` instead.
+ * A node announces the names of its services in a reserved tag, so that the names spread with its
+ * other tags. Applications never see that tag, and get `NodeInfo.services` instead.
  */
 import type { NodeInfo, Tags } from './node-info.ts';
 import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from './tags.ts';

@@ -111,11 +111,10 @@ export function outgoingRatesBetween(first: CallReport, last: CallReport): reado
 
 /**
  * Returns how many of the failed calls were the server's fault. For a model server, every failure
- * counts, whatever its code. The same applies if the reporting node is of an older version that
- * does not count faults separately.
+ * counts, whatever its code.
  */
 function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> | undefined): number {
-  return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : (counts?.faults ?? counts?.failed)) ?? 0;
+  return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : counts?.faults) ?? 0;
 }
 
 /** Returns the share of the calls that failed through the server's fault, from 0 to 1. */

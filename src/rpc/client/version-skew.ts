@@ -43,8 +43,8 @@ export async function detectVersionSkew(error: RpcError, sent: SentRequest): Pro
   try {
     const writer = new ByteWriter(256);
     method.request.encode(message, writer);
-    // Workers of version 0.2.0 do not mark an error as a decoding failure. The error's text proves
-    // nothing either, because a handler could throw the same text. So check the request against the
+    // An interceptor that rebuilds errors removes the mark of a decoding failure. The error's text
+    // proves nothing, because a handler could throw the same text. So check the request against the
     // worker's layout (its wire schema). If the request contains a value that the layout lacks, the
     // worker cannot have decoded it, and no handler ran.
     const unknownValueText =

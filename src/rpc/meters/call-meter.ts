@@ -195,7 +195,7 @@ const STATUS_CODE_PAIRS = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonl
 export interface DurationBucket {
   readonly upToMs: number;
   readonly count: number;
-  /** The total duration of the calls in this bucket. Nodes of earlier versions do not send it. */
+  /** The total duration of the calls in this bucket. Absent from a report's capped bucket. */
   readonly sumMs?: number;
 }
 

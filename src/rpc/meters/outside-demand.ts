@@ -12,10 +12,7 @@ export interface Demand {
   readonly avoidedFor?: AvoidedFor;
 }
 
-/**
- * The reason for each entry of a list `avoided`, at the same index. A caller or node up to version
- * 0.7.0 reports no reasons, so the list can be absent, and an entry can be null.
- */
+/** The reason for each entry of a list `avoided`, at the same index, or null if it is unknown. */
 export type AvoidedFor = readonly (Reason | null)[];
 
 /** Reads the reasons that a peer reports. A reason of a later version counts as unknown. */

@@ -9,6 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError, textOf } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import { VERSION } from '../../base/util/version.ts';
 import type { HandlerCall } from '../server/handler-call.ts';
 import type { HandlerContext } from '../server/handler-context.ts';
 import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../service.ts';
@@ -170,6 +171,7 @@ function relayMethod(registration: MethodRegistration, service: ThreadedService)
     handle: (request: unknown, context: HandlerContext<HandlerCall>) =>
       service.pool.call({ method: threadMethod, request, context }),
     host: {
+      version: VERSION,
       attach: (server) => service.attach(server),
       adapt: (interceptors) => withDecodedMessages(method, interceptors),
     },

@@ -241,7 +241,7 @@ export function refusedAsUnreadable(message: string): RpcError {
 
 /**
  * Returns the error message for a request that cannot be decoded. The wording must not change,
- * because clients use it to recognize this error from servers of earlier releases.
+ * because clients use it to recognize this error after an interceptor has rebuilt it.
  */
 export function malformedText(method: string, problem: string): string {
   return `The request of ${method} is malformed: ${problem}`;

@@ -13,7 +13,7 @@ import { clearTimeout, setTimeout } from 'node:timers';
 import type { TLSSocket } from 'node:tls';
 import { formatPeerAddress } from '../checked-options.ts';
 
-/** Servers up to version 0.6.0 refuse this protocol during the handshake, and log nothing. */
+/** The protocol that a watch connection names in its TLS handshake. */
 export const WATCH_ALPN = 'rpcnet-watch/1';
 /**
  * The most watch connections that a node opens, and that it accepts. Each takes a file descriptor.

@@ -201,7 +201,7 @@ describe('--check-breaking after files have changed', () => {
     assert.match(await check(folder, 'main', '-i', 'defs'), /Status\.Paid changed from 1 to 0/u);
   });
 
-  test('reports a renumbered enum that a lock file of 0.3.0 lacks, which --check accepts in any format', async () => {
+  test('reports a renumbered enum that a stored lock file lacks, which --check accepts in any format', async () => {
     const folder = projectWith('');
     const define = (names: string) => writeIn(folder, 'defs/item.ts', `export enum Item { ${names} }`);
     define('Open, Paid');

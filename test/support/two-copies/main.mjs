@@ -40,45 +40,11 @@ const scenarios = {
   async threaded() {
     const module = new URL('./service.mjs', import.meta.url);
     const service = dependency.threaded(defineEcho(dependency), module, { data: dependencyFolder });
-    const { client } = await startCluster(service);
-    await checkCalls(client);
-    await assert.rejects(client.echo('too long'), { code: 'INVALID_ARGUMENT' });
-    // Leaving the stream cancels its handler in the thread.
-    for await (const index of client.count(1e9)) if (index === 2) break;
-    await checkCalls(client);
-  },
-
-  async gateway() {
-    const { caller } = await startCluster();
-    const gateway = new dependency.HttpGateway(caller).route('/echo', echo.methods.echo);
-    resources.push(gateway);
-    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '"hello"' };
-    const response = await fetch(`http://${await gateway.listen('127.0.0.1:0')}/echo`, request);
-    assert.equal(await response.json(), 'hello');
-  },
-
-  async clusterClient() {
-    const { caller } = await startCluster();
-    const workers = new dependency.ClusterClient(new dependency.WorkerRegistry(caller.cluster));
-    resources.push(workers);
-    await checkCalls(echo.client(workers.channel()));
-  },
-
-  async ejection() {
-    const { caller } = await startCluster();
-    const fail = () => Promise.reject(new application.RpcError('UNAVAILABLE', 'The worker is sick'));
-    const seeds = [caller.server.address];
-    const services = [echo.implement({ echo: fail, count: fail })];
-    const sick = { identity, nodeId: 'sick', listen: '127.0.0.1:0', seeds, tags: { role: 'worker' }, services };
-    resources.push(await application.joinCluster(sick));
-    const workers = new dependency.ClusterClient(new application.WorkerRegistry(caller.cluster, 'roundRobin'));
-    resources.push(workers);
-    while (workers.stats().ejectedWorkers.length === 0)
-      assert.equal(await echo.client(workers.channel()).echo('hello', { idempotent: true }), 'hello');
-    assert.deepEqual(
-      caller.server.serviceMeters.demand().flatMap(({ avoided = [] }) => avoided),
-      ['sick'],
-    );
+    const server = new application.Server(identity);
+    resources.push(server);
+    const refusal = { code: 'FAILED_PRECONDITION', message: /Echo\.echo .* Install one copy of rpcnet/ };
+    assert.throws(() => server.register(service), refusal);
+    assert.throws(() => server.registerMethod(service.methods[0]), refusal);
   },
 
   async nodes() {
@@ -87,20 +53,6 @@ const scenarios = {
     const node = await dependency.joinCluster({ identity, listen: '127.0.0.1:0', seeds: [caller.server.address] });
     resources.push(node);
     await checkCalls(echo.client(node.workers.channel()));
-  },
-
-  async telemetry() {
-    dependency.traceRpcNet();
-    const producer = dependency.rpcNetMetrics();
-    const { worker, client } = await startCluster();
-    await checkCalls(client);
-    const { metrics } = (await producer.collect()).resourceMetrics.scopeMetrics[0];
-    const { dataPoints } = metrics.find(({ descriptor }) => descriptor.name === 'rpc.server.call.duration');
-    assert.deepEqual(
-      dataPoints.map(({ value }) => value.count),
-      [1, 1],
-    );
-    assert.match(dependency.metricsText(worker.server), /^rpc_server_call_duration_seconds_count.*Echo\.echo.* 1$/m);
   },
 };
 

@@ -47,14 +47,11 @@ export class DeletableDefaults {
     for (const hash of this.#labelHashes) writer.writeUint32(hash);
   }
 
-  /**
-   * Reads the server's list of deletable properties. A server older than 0.4.0 sends no list, and
-   * is assumed to have the same schema as the client.
-   */
+  /** Reads the server's list of deletable properties. A value without properties has no list. */
   read(reader: ByteReader): StaysAbsent {
     const hashes =
       this.#labelHashes.length === 0 || reader.remaining === 0
-        ? this.#labelHashes
+        ? []
         : Array.from({ length: reader.readCount(4) }, () => reader.readUint32());
     let listedHashes: ReadonlySet<number> | undefined;
     // Schema positions are cached for one response only, because a recursive schema has an

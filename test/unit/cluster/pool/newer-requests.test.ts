@@ -165,8 +165,8 @@ describe('a request that only a newer schema accepts', () => {
     assert.deepEqual([error.code, error.notTaken, mesh.runs.length], ['INVALID_ARGUMENT', false, 1]);
   });
 
-  it('moves after a worker of 0.2.0 only if it is idempotent', async () => {
-    const mesh = await start({ a: Old, b: Old }, [asReleased]);
+  it('moves after a worker that rebuilds its errors only if it is idempotent', async () => {
+    const mesh = await start({ a: Old, b: Old }, [rebuildsErrors]);
     const client = New.client(channelOf(mesh));
     const errors = [
       await errorOf(mesh, client.price(GBP)),
@@ -252,8 +252,8 @@ describe('a request that only newer generated code can read', () => {
     ['order.pay', { lines: [], pay: { kind: 'gift' } }],
     ['order.count', { lines: [], count: 300 }],
   ] as const)
-    for (const [release, interceptors] of Object.entries({ 'this version': [], '0.2.0': [asReleased] }))
-      it(`names ${field} at old workers of ${release}, and goes to a new one`, async () => {
+    for (const [setup, interceptors] of Object.entries({ 'no interceptor': [], 'rebuilt errors': [rebuildsErrors] }))
+      it(`names ${field} at old workers with ${setup}, and goes to a new one`, async () => {
         const [old, next] = versions.map(({ methods }) => methods.buy) as [AnyMethod, AnyMethod];
         const mesh = await Mesh.start();
         const join = (nodeId: string, method: AnyMethod) => {
@@ -274,7 +274,7 @@ describe('a request that only newer generated code can read', () => {
 });
 
 /** Sends the error for a request that cannot be read without NOT_TAKEN. */
-function asReleased(next: Parameters<Interceptor>[0]): ReturnType<Interceptor> {
+function rebuildsErrors(next: Parameters<Interceptor>[0]): ReturnType<Interceptor> {
   return (call) => next(call).catch(({ code, message }: RpcError) => Promise.reject(new RpcError(code, message)));
 }
 

@@ -51,7 +51,7 @@ describe('the targets of Prometheus', () => {
     assert.deepEqual(await targets('front:19700'), ['front:19700', 'front:9701']);
   });
 
-  it('include nodes of earlier versions, except sidecars without the tag', async (t) => {
+  it('include nodes that have not named their admin port, except sidecars without the tag', async (t) => {
     const { first, add, targets } = await start();
     t.mock.method(first.cluster?.inspector ?? assert.fail(), 'adminAddress', async () => undefined);
     await add('b:1', undefined);

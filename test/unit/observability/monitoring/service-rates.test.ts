@@ -30,26 +30,15 @@ describe('a full pool', () => {
     );
   });
 
-  for (const [what, change] of [
-    [
-      'report neither services nor calls that began earlier, as earlier versions do',
-      ({ services: _, ...report }: CallReport) => ({
-        ...report,
-        methods: report.methods.map((method) => ({ ...method, active: 0 })),
-      }),
-    ],
-    ['are too busy to respond', () => assert.fail('no response')],
-  ] as const) {
-    it(`is shown as full when its workers ${what}`, async () => {
-      const { services } = await look(await fullPool(), 2_000, (report) =>
-        report.nodeId === 'gateway' ? report : change(report),
-      );
-      assert.deepEqual(
-        services.map(({ usedSlots, capacity, waitingCalls }) => [usedSlots, capacity, waitingCalls]),
-        [[2, 2, 4]],
-      );
-    });
-  }
+  it('is shown as full when its workers are too busy to respond', async () => {
+    const { services } = await look(await fullPool(), 2_000, (report) =>
+      report.nodeId === 'gateway' ? report : assert.fail('no response'),
+    );
+    assert.deepEqual(
+      services.map(({ usedSlots, capacity, waitingCalls }) => [usedSlots, capacity, waitingCalls]),
+      [[2, 2, 4]],
+    );
+  });
 
   it('shows no failures when readers leave their streams, and workers refuse the calls of two gateways', async () => {
     const pool = await StreamingPool.start(1);
@@ -140,7 +129,7 @@ describe('the metrics of a service', () => {
 });
 
 describe('a call of nine minutes', () => {
-  it('is in its own bucket, and in the last one that earlier versions read', async () => {
+  it('is in its own bucket, and in the last of the capped buckets', async () => {
     const pool = await StreamingPool.start(0, { metrics: true });
     const { server, cluster } = pool.gateway;
     const before = await pool.network.run(cluster.inspector.report(''));

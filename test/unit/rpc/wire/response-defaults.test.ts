@@ -194,12 +194,6 @@ describe('a property with a default that a transformation deletes', () => {
   it('gets its default at a caller whose schema requires it', async () => {
     assert.deepEqual(await received({ limit: 0 }, Plan, z.object({ limit })), { limit: 100 });
   });
-
-  it('stays deleted in a response of 0.3.0, which is only the value', () => {
-    const { response } = defineService('Plans', { get: { output: z.object({ plan: Plan, fee }) } }).methods.get;
-    const bytes = encode({ encode: (value, writer) => writeAny(writer, value) }, { plan: {} });
-    assert.deepEqual(response.decode(new ByteReader(bytes)), { plan: {}, fee: 0 });
-  });
 });
 
 describe('a property that the schema declares without a default', () => {
@@ -305,12 +299,12 @@ describe('a property that the schema declares without a default', () => {
     assert.deepEqual(error.details, { id: 1 });
   });
 
-  it('is not added after a server of 0.3.0 or 0.4.0, and takes no space in the list after the value', () => {
+  it('is not added, and takes no space in the list after the value', () => {
     const { response } = defineService('Accounts', { get: { output: Account } }).methods.get;
     const value = encode({ encode: (one, writer) => writeAny(writer, one) }, { id: 1 });
     const withEmptyList = Uint8Array.of(...value, 0);
     assert.deepEqual([...encode(response, row)], [...withEmptyList]);
-    for (const bytes of [value, withEmptyList]) assert.deepEqual(response.decode(new ByteReader(bytes)), { id: 1 });
+    assert.deepEqual(response.decode(new ByteReader(withEmptyList)), { id: 1 });
   });
 
   it("is added once the caller's schema gives it a default", async () => {

@@ -1,8 +1,8 @@
-// Written for 6833784e (0.8.0) and frozen: it must compile and run with every later version.
+// Written for 7f33962f (0.9.0) and frozen: it must compile and run with later versions.
 import assert from 'node:assert/strict';
-import { createDevelopmentCertificates, RpcError } from 'rpcnet';
+import { batched, createDevelopmentCertificates, type Interceptor, RpcError } from 'rpcnet';
 import { type HttpClientError, httpClient } from 'rpcnet/browser';
-import { joinCluster } from 'rpcnet/cluster';
+import { createPool, joinCluster } from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
 import { ShopClient, shopMethods, shopService } from './generated/shop/index.ts';
 
@@ -10,10 +10,9 @@ const { ca, node } = await createDevelopmentCertificates();
 const common = { identity: { ...node, ca: ca.cert }, listen: '127.0.0.1:0', profile: 'local' } as const;
 const front = await joinCluster(common);
 const service = shopService({
-  price(product) {
-    if (product === 'cake') throw new RpcError('UNAVAILABLE', 'The bakery is closed');
-    return 100 * product.length;
-  },
+  price: batched({ maxItems: 8, maxWaitMs: 1 }, (products: readonly string[]) =>
+    products.map((name) => (name === 'cake' ? new RpcError('UNAVAILABLE', 'The bakery is closed') : 100 * name.length)),
+  ),
   async *orders(from) {
     for (let order = from; order < 3; order++) {
       yield order;
@@ -28,7 +27,25 @@ const service = shopService({
   },
 });
 const seeds = [front.server.address as string];
-const worker = await joinCluster({ ...common, seeds, tags: { role: 'worker' }, services: [service] });
+const users: unknown[] = [];
+const recordUser: Interceptor = (next) => (call) => {
+  if (call.metadata.user !== undefined) users.push(call.metadata.user);
+  return next(call);
+};
+const worker = await joinCluster({
+  ...common,
+  seeds,
+  tags: { role: 'worker' },
+  services: [service],
+  server: { interceptors: [recordUser] },
+});
+
+// A script calls the workers without joining their cluster.
+const pool = createPool({ identity: common.identity, seeds });
+const options = { metadata: { user: 'ada' }, tenant: 'acme', priority: 1, timeoutMs: 30_000 };
+assert.equal(await pool.client(ShopClient).price('tea', options), 300);
+assert.deepEqual(users, ['ada']);
+await pool.close();
 
 // Each further attempt has a reason.
 const failure = RpcError.from(await front.client(ShopClient).price('cake').catch((error: unknown) => error));
