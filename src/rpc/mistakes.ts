@@ -1,11 +1,8 @@
 /**
- * Logs warnings about option values that are probably mistakes. These cannot be errors, because
- * released versions accept the values, and some of them may be intentional.
+ * Warnings about input that is valid but probably a mistake, such as a service name that looks
+ * misspelled. Input that cannot be right is an error instead: see `base/errors/expect.ts`.
  */
-import { describe } from '../base/errors/expect.ts';
 import type { Logger } from '../base/interfaces/environment.ts';
-import type { CallOptions } from './channel.ts';
-import type { AnyMethod } from './wire/method.ts';
 
 /**
  * A logger for warnings. Each client and server has its own wrapper around the program's logger,
@@ -23,63 +20,6 @@ export function warnOnce(logger: WarningLogger, message: string, key: string = m
   if (loggedWarnings.has(key) || loggedWarnings.size >= MAX_WARNINGS) return;
   WARNINGS_BY_LOGGER.set(logger.wrapped ?? logger, loggedWarnings.add(key));
   logger.warn(message);
-}
-
-/**
- * Logs a warning for each entry of `options` whose value is not of the expected `type`. The warning
- * uses the entry's key as the name of the option.
- */
-export function warnOfWrongTypes(
-  logger: WarningLogger,
-  type: keyof typeof TYPE_HINTS,
-  options: Readonly<Record<string, unknown>>,
-): void {
-  for (const [name, value] of Object.entries(options)) {
-    if (
-      value === undefined ||
-      value === null ||
-      (typeof value === type && (type !== 'object' || !(Symbol.iterator in Object(value))))
-    )
-      continue;
-    warnOnce(
-      logger,
-      `the option ${name} is ${describe(value)}, which has the wrong type: write ${TYPE_HINTS[type]}`,
-      name,
-    );
-  }
-}
-
-/**
- * Warns of wrong types in the call options that are not validated elsewhere. This runs for every
- * call, so it allocates nothing if the options are correct.
- */
-export function warnOfWrongCall(
-  logger: WarningLogger,
-  method: AnyMethod,
-  { idempotent = false, tenant = '', metadata }: CallOptions,
-): void {
-  if (typeof metadata === 'string' || Array.isArray(metadata) || metadata instanceof Map)
-    warnOfWrongTypes(logger, 'object', { metadata });
-  if (
-    typeof idempotent === 'boolean' &&
-    typeof tenant === 'string' &&
-    typeof (method.idempotent ?? false) === 'boolean'
-  )
-    return;
-  warnOfWrongTypes(logger, 'boolean', { idempotent });
-  warnOfWrongTypes(logger, 'string', { tenant });
-  warnOfWrongMethod(logger, method);
-}
-
-/**
- * Warns of wrong types in the method options that were passed to `defineService` or `rawMethod`.
- */
-export function warnOfWrongMethod(
-  logger: WarningLogger,
-  { name, idempotent, safe, maxAttempts, timeoutMs }: AnyMethod,
-): void {
-  warnOfWrongTypes(logger, 'boolean', { [`idempotent of ${name}`]: idempotent, [`safe of ${name}`]: safe });
-  warnOfWrongTypes(logger, 'number', { [`maxAttempts of ${name}`]: maxAttempts, [`timeoutMs of ${name}`]: timeoutMs });
 }
 
 /**
@@ -105,12 +45,6 @@ export function findSimilarService(service: string, known: readonly string[]): s
   return known.includes(service) ? undefined : known.find((name) => stemOf(name) === stemOf(service));
 }
 
-const TYPE_HINTS = {
-  boolean: 'true or false',
-  number: 'a number',
-  string: 'a string',
-  object: "an object, such as { name: 'value' }",
-} as const;
 const WARNINGS_BY_LOGGER = new WeakMap<WarningLogger, Set<string>>();
 /**
  * Limits the warnings that are remembered for each logger. Their keys can contain names that come

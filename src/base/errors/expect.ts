@@ -22,6 +22,28 @@ export function expectText(name: string, value: unknown): asserts value is strin
   throw invalidArgument(name, 'a non-empty string', value);
 }
 
+/** Throws unless each value is a boolean or is not set. The keys name the options in the error. */
+export function expectBooleans(options: Readonly<Record<string, unknown>>): void {
+  for (const [name, value] of Object.entries(options))
+    if (typeof (value ?? false) !== 'boolean') throw invalidArgument(name, 'true or false', value);
+}
+
+/**
+ * Throws unless `value` is an object whose properties are its contents. Call this before spreading
+ * the value, which would turn a string into its letters and a `Map` into nothing. The message does
+ * not show a string, which may be a credential.
+ */
+export function expectRecord(name: string, value: unknown): asserts value is object {
+  const isObject = typeof value === 'object' && value !== null && !(value instanceof Promise);
+  if (isObject && !(Symbol.iterator in value)) return;
+  const got = isObject
+    ? `an instance of ${value.constructor?.name}`
+    : typeof value === 'string'
+      ? 'a string'
+      : describe(value);
+  throw new RpcError('INVALID_ARGUMENT', `Expected ${name} to be a plain object such as { name: 'value' }, got ${got}`);
+}
+
 /**
  * Validates the names in an options object. Throws unless `value` is an object, each of its keys is
  * also a key of `known`, and none of its values is null. An example of the message is "Unknown

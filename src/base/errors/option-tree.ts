@@ -5,8 +5,8 @@ export interface OptionTree {
   readonly names: object;
   /** Whether these options are checked only when they are first used, which may be never. */
   readonly isCheckedLater?: true;
-  /** The names that are accepted here but have no effect, so that no error must advise them. */
-  readonly ignored?: object;
+  /** The `names` that are refused in this place, so that no error must advise them. */
+  readonly refused?: object;
   readonly nested?: Readonly<Record<string, OptionTree>>;
 }
 
@@ -32,9 +32,9 @@ export function expectRightLevels(options: unknown, root: OptionTree, path: read
 }
 
 /** Returns the paths at which a tree has an option, such as `server.tuning.maxLanes`. */
-function pathsOf(key: string, { names, ignored = {}, nested = {} }: OptionTree): string[] {
+function pathsOf(key: string, { names, refused = {}, nested = {} }: OptionTree): string[] {
   return [
-    ...(Object.hasOwn(names, key) && !Object.hasOwn(ignored, key) ? [key] : []),
+    ...(Object.hasOwn(names, key) && !Object.hasOwn(refused, key) ? [key] : []),
     ...Object.entries(nested).flatMap(([name, tree]) => pathsOf(key, tree).map((path) => `${name}.${path}`)),
   ];
 }

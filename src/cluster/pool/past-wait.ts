@@ -1,5 +1,6 @@
 import type { AnySignal } from '../../base/util/abort.ts';
 import { type DeadlineTimer, NOT_IN_HEAP } from '../../base/util/deadlines.ts';
+import { tenantOf } from '../../rpc/channel.ts';
 import type { QueueKey } from './queue-entry.ts';
 import type { QueueItem } from './routing/fair-queue.ts';
 import type { Wait } from './routing/learned-limit.ts';
@@ -36,14 +37,14 @@ export class PastWait {
     key: QueueKey,
     { call, firstWait }: { readonly call: SearchingCall; readonly firstWait: Wait },
   ) {
-    const { priority = 0, tenant = '' } = call.options;
+    const { priority = 0 } = call.options;
     this.#waitingCalls = waiting;
     this.#queueKey = key;
     this.#signal = call.signal;
     this.#deadlineAt = call.deadlineAt;
     this.#waitIsBlamedUntil =
       firstWait.startedAt + 4 * Math.max(firstWait.waitedMs, waiting.clock.now() - call.startedAt);
-    this.#queueItem = { priority, tenant, isRequeued: false, ...firstWait };
+    this.#queueItem = { priority, tenant: tenantOf(call.options), isRequeued: false, ...firstWait };
   }
 
   /**

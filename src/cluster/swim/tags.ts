@@ -1,4 +1,4 @@
-import { invalidArgument } from '../../base/errors/expect.ts';
+import { expectRecord, invalidArgument } from '../../base/errors/expect.ts';
 import { ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import type { Tags } from './node-info.ts';
@@ -85,8 +85,7 @@ export function hasSameTags(a: Tags, b: Tags): boolean {
  * @throws RpcError `INVALID_ARGUMENT` naming the invalid tag or the excessive size.
  */
 export function expectTags(tags: unknown): asserts tags is Tags {
-  if (typeof tags !== 'object' || tags === null || Array.isArray(tags))
-    throw invalidArgument('tags', 'an object of text pairs', tags);
+  expectRecord('tags', tags);
   for (const [key, value] of Object.entries(tags)) {
     if (key.length === 0) throw invalidArgument('tags', 'pairs whose keys are not empty', key);
     if (typeof value !== 'string') throw invalidArgument(`tags.${key}`, 'a string', value);

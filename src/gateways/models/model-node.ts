@@ -1,12 +1,10 @@
-import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { expectInteger, expectNames, expectRecord, invalidArgument } from '../../base/errors/expect.ts';
 import { expectRightLevels } from '../../base/errors/option-tree.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
 import { MODEL_SERVICE, MODEL_TAG_PREFIX } from '../../cluster/admin/model-tags.ts';
 import type { ClusterNode, JoinOptions } from '../../node/join-cluster.ts';
 import { joinOptionTree } from '../../node/join-cluster.ts';
-import { warnOfWrongTypes } from '../../rpc/mistakes.ts';
-import { resolveRuntime } from '../../rpc/runtime.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
 import { adviceFor, isPathPattern } from './relay/path-patterns.ts';
 
@@ -39,18 +37,11 @@ export function nodeOptions(
   const joinOptions: JoinOptions = Object.fromEntries(
     Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)),
   );
-  warnOfWrongTypes(
-    resolveRuntime({ runtime: joinOptions.runtime, logger: joinOptions.server?.logger }).logger,
-    'object',
-    {
-      tags: joinOptions.tags,
-    },
-  );
+  for (const name of ['tags', 'server', 'workers'] as const) expectRecord(name, joinOptions[name] ?? {});
   const maxMessageBytes = maxBodyBytes + MESSAGE_OVERHEAD_BYTES;
   return {
     closeOnSignal: { graceMs: SHUTDOWN_GRACE_MS },
     ...joinOptions,
-    tags: { ...joinOptions.tags },
     server: { ...joinOptions.server, maxMessageBytes: joinOptions.server?.maxMessageBytes ?? maxMessageBytes },
     workers: {
       ...joinOptions.workers,

@@ -4,7 +4,7 @@ import { metricsText } from '../../../src/admin.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { nodeOptions } from '../../../src/gateways/models/model-node.ts';
 import { HttpGateway } from '../../../src/http.ts';
-import { Client, defineService, HealthClient, intercept } from '../../../src/index.ts';
+import { HealthClient, intercept } from '../../../src/index.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { Cache, Mail, Mesh } from '../../support/mesh.ts';
 
@@ -89,23 +89,7 @@ describe('a likely mistake', () => {
       await mesh.worker('m', { service: Mail, tags: { role: 'mail' } });
       await twice(mesh, ({ workers }) => workers.broadcast(Mail).run(1));
     },
-    'connection.defaultTimeoutMs has no effect': (mesh) => mesh.pool({ connection: { defaultTimeoutMs: 1 } }),
-    'connection.metrics has no effect': (mesh) => mesh.node('n', { workers: { connection: { metrics: true } } }),
     'joinTimeoutMs has no effect': (mesh) => mesh.node('n', { waitForJoin: false, joinTimeoutMs: 5_000 }),
-    'tags is "role=worker".*an object': (mesh) => mesh.node('n', { tags: 'role=worker' }),
-    'tags is an array': (mesh) => mesh.node('n', { tags: ['worker'] }),
-    'includeLocal is "false".*true or false': (mesh) => mesh.node('n', { workers: { includeLocal: 'false' } }),
-    'health is "true"': (mesh) => mesh.node('n', { server: { health: 'true' } }),
-    'metrics is "x"': ({ network }) => {
-      const { logger } = network.host('c');
-      for (const port of [1, 2]) new Client(`a:${port}`, { logger, metrics: 'x' });
-    },
-    'zone is 1': (mesh) => mesh.pool({ zone: 1 }),
-    'whenDisconnected is "throw"': (mesh) =>
-      new Client('a:1', { runtime: mesh.network.host('c'), whenDisconnected: 'throw' }),
-    'idempotent is "false"': (mesh) => twice(mesh, () => mesh.nodes.seed.client(Cache).run(1, { idempotent: 'false' })),
-    'safe of X.run is "yes"': (mesh) =>
-      mesh.nodes.a.server.register(defineService('X', { run: { safe: 'yes' } }).implement({ run() {} })),
   };
   for (const [warning, make] of Object.entries(mistakes))
     it(`warns once: ${warning}`, async () => {
@@ -114,17 +98,6 @@ describe('a likely mistake', () => {
       await mesh.network.advance(2_000);
       assert.equal(warningsOf(mesh).length, 1, warningsOf(mesh).join('\n'));
       assert.match(warningsOf(mesh)[0], new RegExp(warning));
-    });
-
-  for (const [idempotent, runs] of [
-    ['false', 1],
-    ['true', 3],
-  ])
-    it(`with idempotent: '${idempotent}' runs a failing call ${runs} times`, async () => {
-      const mesh = await Mesh.start('a');
-      mesh.sick.add('a');
-      await mesh.failure(mesh.pool().client(Cache).run(1, { idempotent }));
-      assert.equal(mesh.runs.length, runs);
     });
 
   for (const others of ['', 'a'])

@@ -1,6 +1,6 @@
 // The options and the routing components that `startGateway` and `poolFetch` have in common.
 
-import { expectInteger, invalidArgument } from '../../../base/errors/expect.ts';
+import { expectBooleans, expectInteger } from '../../../base/errors/expect.ts';
 import type { Logger } from '../../../base/interfaces/environment.ts';
 import { resolveRuntime } from '../../../rpc/runtime.ts';
 import { ThrottledLog } from '../../../rpc/throttled-log.ts';
@@ -80,7 +80,7 @@ export function readRoutingOptions(options: RoutingOptions): RoutingSettings {
     paths = [],
     logger,
   } = options;
-  if (typeof resume !== 'boolean') throw invalidArgument('resume', 'true or false', resume);
+  expectBooleans({ resume });
   for (const [name, value] of Object.entries({ timeoutMs, stallMs })) expectInteger(name, value, 0);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
   expectPaths('paths', paths);
