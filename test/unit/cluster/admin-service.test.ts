@@ -23,7 +23,7 @@ import { TestCluster } from '../../support/test-cluster.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
 const TAP = { nodeId: 'n1', position: 0, method: '', failedOnly: false };
-const REPORT = { nodeId: 'n1', methods: [], made: [], process: { nodeVersion: '' } };
+const REPORT = { nodeId: 'n1', methods: [], made: [], services: [], process: { nodeVersion: '' } };
 const STATUS = { seenBy: 'n1', security: { phase: 'settled' }, nodes: [], events: [] };
 const asOperator = { metadata: { [NODE_ID_KEY]: 'operator' } };
 
@@ -31,7 +31,7 @@ describe('the report of another node', () => {
   it('is refused with more methods than a node counts, or with one method twice', () => {
     const read = (names: readonly string[]): CallReport => {
       const methods = names.map((name) => ({ name, durations: [] }));
-      const report = { nodeId: 'n1', methods, made: [], process: { nodeVersion: '' } };
+      const report = { nodeId: 'n1', methods, made: [], services: [], process: { nodeVersion: '' } };
       return reportMethod.response.decode(new ByteReader(Buffer.from(JSON.stringify(report))));
     };
     const names = Array.from({ length: 1_001 }, (_, i) => `A.m${i}`);

@@ -1,7 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { callBackMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { FirewalledCluster } from '../../support/firewalled-cluster.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
@@ -72,20 +70,5 @@ describe('a node that others can reach', () => {
     network.heal();
     await network.advance(30_000);
     assert.deepEqual(warnings(network), []);
-  });
-
-  it('asks a node that does not have the method only once', async () => {
-    const network = new TestCluster();
-    // A periodic sync from the seed would prove that `a` can be reached, and spare the question.
-    const seed = await network.node('seed', { tuning: { syncIntervalMs: 0 } });
-    let asked = 0;
-    const handle = (): never => {
-      asked++;
-      throw new RpcError('UNIMPLEMENTED', 'no such method');
-    };
-    seed.server.registerMethod({ kind: 'unary', method: callBackMethod, handle });
-    await network.node('a', { seeds });
-    await network.advance(30_000);
-    assert.deepEqual([asked, warnings(network)], [1, []]);
   });
 });

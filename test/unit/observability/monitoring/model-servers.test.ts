@@ -237,7 +237,7 @@ function service(name: string, more: Partial<ServiceReport>): ServiceReport {
 
 function report(nodeId: string, more: Partial<CallReport>): CallReport {
   const process = { pid: 1, uptimeMs: 0, busyMs: 0, memoryBytes: 0, connections: 0, nodeVersion: '' };
-  return { nodeId, atMs: 1_000, methods: [], made: [], process, ...more };
+  return { nodeId, atMs: 1_000, methods: [], made: [], services: [], process, ...more };
 }
 
 /** The overview of the second in which the nodes counted all that is in `reports`. */
