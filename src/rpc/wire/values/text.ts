@@ -78,7 +78,7 @@ function decodeText(reader: ByteReader, start: number, end: number): string {
  * slower than `utf8Slice`, but it needs no second pass to validate, so a long string is never
  * decoded twice.
  */
-export function decodeUtf8(bytes: Buffer): string | undefined {
+function decodeUtf8(bytes: Buffer): string | undefined {
   try {
     if (bytes.length <= LONG_TEXT_BYTES || isAscii(bytes, 0, bytes.length)) return STRICT_UTF8_DECODER.decode(bytes);
     // On Node 20, a streaming decoder is faster for text that is not ASCII.
