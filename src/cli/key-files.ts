@@ -5,6 +5,7 @@ import { readFile } from 'node:fs/promises';
 import { RpcError, textOf } from '../base/errors/rpc-error.ts';
 import { hasFileExtension, mayBeSecret } from '../base/errors/secrets.ts';
 import type { Logger } from '../base/interfaces/environment.ts';
+import { decodeFile } from '../codegen/api/decode-file.ts';
 import { type ApiKey, isKey, withoutQuotes } from '../gateways/models/api-keys.ts';
 
 /**
@@ -37,6 +38,8 @@ export async function readKeys(
       logger?.warn('an API key is so short that it may be a word of a comment: remove it, or use a longer one', {
         place: keyLocation,
       });
+    if (name?.includes('\uFFFD'))
+      logger?.warn('the name of an API key is not UTF-8: save the file as UTF-8', { place: keyLocation });
     return [name ? { key, name } : key];
   });
   if (file !== undefined && keys.length === 0)
@@ -88,14 +91,9 @@ function isUnambiguous(entries: readonly string[]): boolean {
 const SHORT_KEY_PATTERN = /^(?:.{1,7}|[a-z]{1,15})$/iu;
 const LINE_END = /\r\n?|\n/u;
 
-/**
- * Reads a key file as UTF-8, or as UTF-16 if it has that byte order mark, as files written by
- * PowerShell do.
- */
 async function readKeyFileText(file: string, variable: string): Promise<string> {
   try {
-    const bytes = await readFile(file);
-    return bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');
+    return decodeFile(await readFile(file));
   } catch (cause) {
     // The user may have passed a key instead of a path. Any word can be a key, so the error quotes
     // the value only if it is clearly a path.

@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { basename, dirname, join, relative, resolve } from 'node:path';
@@ -5,7 +6,7 @@ import { pathToFileURL } from 'node:url';
 import { expectNames } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
-import { decodeFile, encodingOf } from './decode-file.ts';
+import { decodeFile } from './decode-file.ts';
 import type { GenerateOptions } from './generate.ts';
 
 /**
@@ -114,8 +115,7 @@ async function importConfig(path: string): Promise<unknown> {
   url.searchParams.set('changed', String(statSync(path).mtimeMs));
   let exports: { readonly default?: unknown };
   try {
-    if (encodingOf(readFileSync(path)) !== 'utf-8')
-      throw new Error('it is UTF-16, which Node.js cannot run: save it as UTF-8');
+    if (!isUtf8(readFileSync(path))) throw new Error('it is not UTF-8, which Node.js needs: save it as UTF-8');
     exports = await import(url.href);
   } catch (cause) {
     throw unreadableConfigError(path, cause);

@@ -1,30 +1,30 @@
-import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 
-/**
- * Decodes a file that is in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
- * Other encodings cannot be detected reliably, so they are refused.
- * @param name how error messages refer to the file
- * @throws RpcError `INVALID_ARGUMENT`
- */
-export function decodeFile(bytes: Buffer, name: string): string {
-  const encoding = encodingOf(bytes);
-  const refuse = (problem: string): never => {
-    throw new RpcError('INVALID_ARGUMENT', `${name} ${problem}: save it as UTF-8`);
-  };
-  if (encoding === 'utf-8' && !isUtf8(bytes)) {
-    const lines = bytes.toString('latin1').split('\n');
-    const badLineNumber = lines.findIndex((one) => !isUtf8(Buffer.from(one, 'latin1'))) + 1;
-    refuse(`has bytes that are not UTF-8${lines.length > 1 ? ` in line ${badLineNumber}` : ''}, perhaps Windows-1252`);
-  }
-  if (encoding !== 'utf-8' && bytes.length % 2 === 1) refuse('begins as UTF-16, but has an odd number of bytes');
-  const text = new TextDecoder(encoding).decode(bytes);
-  if (text.slice(0, 2).includes('\0')) refuse('has zero bytes, perhaps UTF-32 or UTF-16 without a byte order mark');
-  return text;
+/** Decodes a whole file. See {@link createFileDecoder}. */
+export function decodeFile(bytes: Buffer, name?: string): string {
+  return createFileDecoder(name)(bytes);
 }
 
-/** Detects the encoding from the byte order mark. Without a UTF-16 mark, the result is UTF-8. */
-export function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
-  if (first === 0xff && second === 0xfe) return 'utf-16le';
-  return first === 0xfe && second === 0xff ? 'utf-16be' : 'utf-8';
+/**
+ * Returns a function that decodes the successive chunks of one file. The file is UTF-8, or UTF-16
+ * with a byte order mark, as PowerShell writes it.
+ * @param name if given, other encodings throw `INVALID_ARGUMENT` with this name for the file.
+ * Otherwise invalid bytes become U+FFFD, which suits files that may have them in a comment.
+ */
+export function createFileDecoder(name?: string): (bytes: Buffer, options?: { stream: boolean }) => string {
+  const fatal = name !== undefined;
+  let decoder: InstanceType<typeof TextDecoder> | undefined;
+  return (bytes, options) => {
+    decoder ??= new TextDecoder(ENCODINGS_BY_MARK[bytes.toString('hex', 0, 2)], { fatal });
+    try {
+      const text = decoder.decode(bytes, options);
+      // UTF-32, and UTF-16 without a mark, can decode without an error, but to the wrong text.
+      if (!fatal || !text.slice(0, 2).includes('\0')) return text;
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ERR_ENCODING_INVALID_ENCODED_DATA') throw error;
+    }
+    throw new RpcError('INVALID_ARGUMENT', `${name} is not UTF-8, or UTF-16 with a byte order mark: save it as UTF-8`);
+  };
 }
+
+const ENCODINGS_BY_MARK: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' };

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { posix, relative, resolve } from 'node:path';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { toSlashes } from './find-inputs.ts';
-import { toPlainText } from './generate.ts';
+import { toSourceText } from './generate.ts';
 
 /**
  * The files of a git branch, tag or commit. Paths are absolute, as if the files were in the working
@@ -18,7 +18,7 @@ export interface Revision {
 
 /** Opens a revision of the git repository that contains `cwd`. */
 export function openRevision(cwd: string, revision: string): Revision {
-  const repoPathPrefix = runGit(cwd, ['rev-parse', '--show-prefix']);
+  const repoPathPrefix = runGit(cwd, ['rev-parse', '--show-prefix'])?.toString();
   if (repoPathPrefix === undefined)
     throw new RpcError(
       'FAILED_PRECONDITION',
@@ -27,20 +27,22 @@ export function openRevision(cwd: string, revision: string): Revision {
   // Git would interpret a revision that begins with a dash as an option, so it is refused.
   const commit = revision.startsWith('-')
     ? ''
-    : runGit(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
+    : runGit(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])
+        ?.toString()
+        .trim();
   if (!commit) throw new RpcError('NOT_FOUND', `unknown git revision '${revision}': name a branch, a tag or a commit`);
-  const textsByPath = new Map<string, string | undefined>();
+  const filesByPath = new Map<string, Buffer | undefined>();
   const readAtRevision = (path: string): string | undefined => {
     const pathInRepo = posix.join(repoPathPrefix.trim(), toSlashes(relative(cwd, path)));
-    if (!textsByPath.has(pathInRepo))
-      textsByPath.set(
+    if (!filesByPath.has(pathInRepo))
+      filesByPath.set(
         pathInRepo,
         pathInRepo.startsWith('../') ? undefined : runGit(cwd, ['show', `${commit}:${pathInRepo}`]),
       );
-    const fileText = textsByPath.get(pathInRepo);
-    return fileText === undefined ? undefined : toPlainText(fileText);
+    const bytes = filesByPath.get(pathInRepo);
+    return bytes === undefined ? undefined : toSourceText(bytes, path);
   };
-  const lsFilesOutput = runGit(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts']);
+  const lsFilesOutput = runGit(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts'])?.toString();
   if (lsFilesOutput === undefined)
     throw new RpcError('FAILED_PRECONDITION', `git cannot list the files of '${revision}': check 'git status'`);
   const definitions = lsFilesOutput.split('\0').flatMap((path) => (path === '' ? [] : [toSlashes(resolve(cwd, path))]));
@@ -48,14 +50,9 @@ export function openRevision(cwd: string, revision: string): Revision {
 }
 
 /** Runs git, and returns its standard output, or `undefined` if it exits with an error. */
-function runGit(cwd: string, args: readonly string[]): string | undefined {
+function runGit(cwd: string, args: readonly string[]): Buffer | undefined {
   try {
-    return execFileSync('git', args, {
-      cwd,
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'ignore'],
-      maxBuffer: MAX_FILE_BYTES,
-    });
+    return execFileSync('git', args, { cwd, stdio: ['ignore', 'pipe', 'ignore'], maxBuffer: MAX_FILE_BYTES });
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
     if (code === 'ENOENT')

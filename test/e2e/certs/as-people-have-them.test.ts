@@ -18,6 +18,7 @@ describe('certificates as people have them', WITH_OPENSSL, () => {
     'a byte order mark': (pem) => `\ufeff${pem}`,
     'a byte order mark, as bytes': (pem) => Buffer.from(`\ufeff${pem}`),
     'UTF-16': (pem) => Buffer.from(`\ufeff${pem}`, 'utf16le'),
+    'UTF-16, big-endian': (pem) => Buffer.from(`\ufeff${pem}`, 'utf16le').swap16(),
     indentation: (pem) => pem.replace(/^/gm, '\t  '),
     'Windows line ends': (pem) => pem.replaceAll('\n', '\r\n'),
     'a literal \\n, in quotes': (pem) => JSON.stringify(pem),

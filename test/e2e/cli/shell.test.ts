@@ -147,7 +147,7 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     for (const outcome of [file, json]) assert.deepEqual(outcome, [0, '"Hello, Jörg!"\n', '']);
     assert.deepEqual(wide, [0, '"a 2;Größe 3;"\n', '']);
     assert.notEqual(legacy[0], 0);
-    assert.match(legacy[2], /line 2 of standard input has bytes that are not UTF-8/u);
+    assert.match(legacy[2], /standard input is not UTF-8/u);
   });
 
   it('changes the tags of another node', async () => {

@@ -21,6 +21,22 @@ describe('a file of API keys', () => {
       assert.deepEqual(await read(Buffer.from(text, encoding)), expected);
     });
 
+  it('is read in big-endian UTF-16', async () => {
+    const bytes = Buffer.from('\uFEFFsk-1 # Zoë\r\n', 'utf16le').swap16();
+    assert.deepEqual(await read(bytes), [{ key: 'sk-1', name: 'Zoë' }]);
+  });
+
+  it('is read in Windows-1252, with a warning for each name that this changes', async () => {
+    const file = join(folder, 'latin.txt');
+    const warned: unknown[] = [];
+    writeFileSync(file, '# Schlüssel\nsk-1 # Ada\nsk-2 # Zoë\n', 'latin1');
+    assert.deepEqual(await readKeys(file, 'UNUSED', { warn: (_, fields) => warned.push(fields) }), [
+      { key: 'sk-1', name: 'Ada' },
+      { key: 'sk-2', name: 'Zo\uFFFD' },
+    ]);
+    assert.deepEqual(warned, [{ place: `${file}, line 3` }]);
+  });
+
   it('is read with a warning for each key that looks like a mistake', async () => {
     const lines = ['a,b', '"a', 'API_KEY=a', '"a"', 'QUI=', 'a"b'];
     const file = join(folder, 'odd.txt');

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { readFileSync, rmSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { generatorProject, rpcnetGen, writeIn } from '../../support/generator-project.ts';
@@ -201,6 +201,14 @@ describe('--check-breaking after files have changed', () => {
     assert.match(await check(folder, 'main', '-i', 'defs'), /Status\.Paid changed from 1 to 0/u);
   });
 
+  test('reads the definitions of a revision in UTF-16', async () => {
+    const folder = projectWith('');
+    writeFileSync(join(folder, 'defs/item.ts'), `\uFEFF${item('größe: string')}`, 'utf16le');
+    commit(folder);
+    writeIn(folder, 'defs/item.ts', item('größe: number'));
+    assert.match(await check(folder, 'main', '-i', 'defs'), /Item\.größe changed from string to number/u);
+  });
+
   test('reports a renumbered enum that a lock file of 0.3.0 lacks, which --check accepts in any format', async () => {
     const folder = projectWith('');
     const define = (names: string) => writeIn(folder, 'defs/item.ts', `export enum Item { ${names} }`);
@@ -221,6 +229,19 @@ describe('the lock file', () => {
     const folder = projectWith('id: string');
     assert.match((await rpcnetGen(folder, '-i', 'defs', '-o', 'out')).stdout, /^defs\/shop\.rpc\.lock\.json$/mu);
     assert.equal((await rpcnetGen(folder, '-i', 'defs', '-o', 'out')).stdout, '6 generated files up to date\n');
+  });
+
+  test('is read in UTF-16, and refused in Windows-1252', async () => {
+    const folder = projectWith('größe: string');
+    const generate = () => rpcnetGen(folder, '-i', 'defs', '-o', 'out');
+    await generate();
+    const path = join(folder, 'defs/shop.rpc.lock.json');
+    const lock = readFileSync(path, 'utf8');
+    writeFileSync(path, `\uFEFF${lock}`, 'utf16le');
+    assert.equal((await generate()).stdout, '6 generated files up to date\n');
+    writeFileSync(path, lock, 'latin1');
+    assert.match((await generate()).stderr, /shop\.rpc\.lock\.json is not UTF-8/u);
+    assert.equal(readFileSync(path, 'latin1'), lock);
   });
 
   test('is part of what --check finds not to be current', async () => {

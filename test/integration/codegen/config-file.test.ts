@@ -105,9 +105,10 @@ test('a file in UTF-16 is read, and one in Windows-1252 is refused', async () =>
   assert.deepEqual(await save('A.JSON', '\uFEFF{"output":"größe"}', 'utf16le'), { output: 'größe' });
   await assert.rejects(
     save('a.json', '{"output":"größe"}', 'latin1'),
-    /cannot read a\.json: .*Windows-1252: save it as UTF-8/u,
+    /cannot read a\.json: it is not UTF-8.*: save it as UTF-8/u,
   );
-  await assert.rejects(save('a.mjs', '\uFEFFexport default {};', 'utf16le'), /cannot read a\.mjs: it is UTF-16/u);
+  await assert.rejects(save('a.mjs', '\uFEFFexport default {};', 'utf16le'), /cannot read a\.mjs: it is not UTF-8/u);
+  await assert.rejects(save('b.mjs', 'export default { output: "größe" };', 'latin1'), /b\.mjs: it is not UTF-8/u);
 });
 
 test('flags win over the file', async () => {
