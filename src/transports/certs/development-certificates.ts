@@ -223,15 +223,21 @@ export type X509Library = typeof import('@peculiar/x509');
  */
 export async function loadX509Library(): Promise<X509Library> {
   const reflect: Partial<MetadataReflect> & typeof Reflect = Reflect;
-  if (reflect.getMetadata !== undefined) return import('@peculiar/x509');
+  if (reflect.getMetadata !== undefined) return importX509();
   reflect.getMetadata = noMetadata;
   reflect.getOwnMetadata = noMetadata;
   try {
-    return await import('@peculiar/x509');
+    return await importX509();
   } finally {
     delete reflect.getMetadata;
     delete reflect.getOwnMetadata;
   }
+}
+
+/** The library is CommonJS, so a bundler that splits chunks may offer it only as `default`. */
+async function importX509(): Promise<X509Library> {
+  const library = await import('@peculiar/x509');
+  return (library as { default?: X509Library }).default ?? library;
 }
 
 interface MetadataReflect {
