@@ -16,7 +16,6 @@ const TARGETS = {
   'linux-x64': 'x86_64-unknown-linux-gnu.2.17',
   'linux-arm64': 'aarch64-unknown-linux-gnu.2.17',
   'linux-x64-musl': 'x86_64-unknown-linux-musl',
-  'linux-arm64-musl': 'aarch64-unknown-linux-musl',
   'darwin-arm64': 'aarch64-apple-darwin',
   'darwin-x64': 'x86_64-apple-darwin',
   'win32-x64': 'x86_64-pc-windows-gnullvm',
@@ -89,6 +88,8 @@ function keep(name, { folder, env, zig }) {
   const rustc = run('rustc', ['--version'], { env }).split(' ')[1];
   const record = existsSync(RECORD) ? JSON.parse(readFileSync(RECORD, 'utf8')) : {};
   record[file] = { sources: hashOfSources(), rustc, zig, hasRun: tryBinary(name, join(PREBUILDS, file)) };
+  // This binary serves musl too, which works only while it needs no symbol that musl lacks.
+  if (name === 'linux-arm64') tryBinary('linux-arm64-musl', join(PREBUILDS, file));
   const sorted = Object.fromEntries(Object.entries(record).sort(([a], [b]) => (a < b ? -1 : 1)));
   writeFileSync(RECORD, `${JSON.stringify(sorted, undefined, 2)}\n`);
 }
