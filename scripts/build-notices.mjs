@@ -1,7 +1,8 @@
-// npm run build:notices: writes THIRD-PARTY-NOTICES.txt, with the licenses of everything that is linked into the binaries of the QUIC engine. It reads them from
-// the sources that `npm run build:native -- --all` compiles, and needs the same tools.
+// npm run build:notices: writes THIRD-PARTY-NOTICES.txt, with the licenses of everything that is linked into the binaries of the QUIC engine, or bundled into
+// the certificate library. It reads the former from the sources that `npm run build:native -- --all` compiles, and needs the same tools.
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { bundleX509 } from './bundle.mjs';
 import { prepareCrossTools, RUST, run, ZIG } from './native/cross-tools.mjs';
 import { fetchQuinn, patchQuinn } from './native/patched-quinn.mjs';
 import { hashOfLockFile, NATIVE } from './native/sources.mjs';
@@ -26,7 +27,7 @@ const env = prepareCrossTools();
 const standardTexts = join(run('rustc', ['--print', 'sysroot']).trim(), 'share/doc/rust/licenses');
 writeFileSync(
   join(NATIVE, '../THIRD-PARTY-NOTICES.txt'),
-  format([...engineCrates(), ...standardLibrary(), ...linkerParts()]),
+  format([...engineCrates(), ...standardLibrary(), ...linkerParts(), ...(await bundledPackages())]),
 );
 
 /** Macros and build scripts run in the compiler, and are not linked. */
@@ -85,14 +86,25 @@ function linkerParts() {
   return Object.entries(LINKER_PARTS).map(([name, path]) => ({ name, texts: [readFileSync(join(zig, path), 'utf8')] }));
 }
 
-/** Also those in subfolders, where a crate keeps code of others. */
+async function bundledPackages() {
+  const { packages } = await bundleX509();
+  return packages.map(({ name, version, license, folder }) => {
+    const texts = licensesIn(folder);
+    if (texts.length === 0) throw new Error(`${name} has no license file, and is under ${license}: add its text here`);
+    return { name: `${name} ${version} (${license}), in dist/chunks/x509.cjs`, texts };
+  });
+}
+
+/** Also those in subfolders, where a crate keeps code of others, but not those of nested npm packages. */
 function licensesIn(folder) {
   const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
   const files = entries.filter(
     (entry) => entry.isFile() && /^(?:licen[cs]e|copying|copyright|notice)(?!.*\.rs$)/i.test(entry.name),
   );
   const paths = files.map((file) => join(file.parentPath, file.name)).sort();
-  return paths.map((path) => readFileSync(path, 'utf8'));
+  return paths
+    .filter((path) => !path.startsWith(join(folder, 'node_modules')))
+    .map((path) => readFileSync(path, 'utf8'));
 }
 
 function standardText(license, holders) {
@@ -111,9 +123,9 @@ function format(parts) {
     }
   }
   const rule = '='.repeat(80);
-  const head = `The binaries in native/prebuilds contain the software below. quinn-proto is modified:
-native/README.md lists the changes. The live page contains lit-html, whose license is
-dist/page/lit-html.LICENSE.
+  const head = `The binaries in native/prebuilds, and dist/chunks/x509.cjs, contain the software below.
+quinn-proto is modified: native/README.md lists the changes. The live page contains
+lit-html, whose license is dist/page/lit-html.LICENSE.
 
 Written by npm run build:notices for Rust ${RUST}, zig ${ZIG} and the Cargo.lock with the SHA-256
 ${hashOfLockFile()}.

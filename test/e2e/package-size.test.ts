@@ -9,7 +9,7 @@ const MB = 1_000_000;
 const shipped = shippedFiles();
 
 describe('the installed package', () => {
-  it('takes at most 40 MB on disk with its dependencies', () => {
+  it('takes at most 36 MB on disk with its dependencies', () => {
     const own = shipped.map(({ size }) => size);
     const dependencies = installedDependencies().flatMap(sizesIn);
     assert.ok(
@@ -17,7 +17,12 @@ describe('the installed package', () => {
       `${own.length} files of its own, ${dependencies.length} of its dependencies`,
     );
     const [ownBytes, bytes] = [onDisk(own), onDisk([...own, ...dependencies])];
-    assert.ok(bytes <= 40 * MB, `it takes ${toMb(bytes)} MB, of which ${toMb(ownBytes)} are its own`);
+    assert.ok(bytes <= 36 * MB, `it takes ${toMb(bytes)} MB, of which ${toMb(ownBytes)} are its own`);
+  });
+
+  it('is at most 8 packages with its dependencies', () => {
+    const dependencies = installedDependencies();
+    assert.ok(1 + dependencies.length <= 8, `it installs ${dependencies.join(', ')}`);
   });
 
   it('has everything that its documents link to', () => {
@@ -59,6 +64,20 @@ describe('the installed package', () => {
     assert.deepEqual(missing, [], 'run: npm run build:notices');
   });
 
+  it('has the license notice of every package in its certificate library', async () => {
+    const { bundleX509 } = (await import(join(REPOSITORY, 'scripts/bundle.mjs'))) as {
+      bundleX509: () => Promise<{ code: string; packages: { name: string; version: string }[] }>;
+    };
+    const { code, packages } = await bundleX509();
+    assert.ok(code === readDocument('dist/chunks/x509.cjs'), 'run: npm run build');
+    assert.ok(['@peculiar/x509', 'asn1js'].every((wanted) => packages.some(({ name }) => name === wanted)));
+    const notices = readDocument('THIRD-PARTY-NOTICES.txt');
+    const missing = packages
+      .map(({ name, version }) => `${name} ${version}`)
+      .filter((part) => !notices.includes(`\n${part} (`));
+    assert.deepEqual(missing, [], 'run: npm run build:notices');
+  });
+
   it('runs in strict mode as CommonJS too', () => {
     assert.match(readFileSync(join(REPOSITORY, 'dist/commonjs/all.cjs'), 'utf8').slice(0, 20), /^'use strict';/);
   });
@@ -82,12 +101,14 @@ interface ShippedFile {
 /** The folders of everything that is installed together with the package. Of the parser's binaries, that is the one for this machine. */
 function installedDependencies(): string[] {
   const lock = JSON.parse(readFileSync(join(REPOSITORY, 'package-lock.json'), 'utf8')) as LockFile;
-  const paths = Object.keys(lock.packages).filter((path) => path !== '' && lock.packages[path]?.dev !== true);
-  return paths.map((path) => join(REPOSITORY, path)).filter(existsSync);
+  return Object.entries(lock.packages)
+    .filter(([path, { dev, devOptional }]) => path !== '' && !dev && !devOptional)
+    .map(([path]) => join(REPOSITORY, path))
+    .filter(existsSync);
 }
 
 interface LockFile {
-  readonly packages: { readonly [path: string]: { readonly dev?: boolean } };
+  readonly packages: { readonly [path: string]: { readonly dev?: boolean; readonly devOptional?: boolean } };
 }
 
 function sizesIn(folder: string): number[] {
