@@ -27,7 +27,10 @@ export function withConnectionOptions(command: Command): Command {
     )
     .option('--cert <file>', 'own certificate (default: RPCNET_CERT, else certs/test_cert.pem)')
     .option('--key <file>', 'its key (default: RPCNET_KEY, else certs/test_key.pem)')
-    .option('--server-name <name>', 'DNS name in the certificate of the server (default: localhost)');
+    .option(
+      '--server-name <name>',
+      'DNS name in the certificate of the server (default: the host of the address; localhost for loopback and in cluster commands)',
+    );
 }
 
 /**
@@ -50,12 +53,13 @@ export function splitAddress(args: readonly string[]): { readonly address: strin
 /**
  * Connects with TLS over TCP, which is faster for a single call, and falls back to QUIC if that
  * connection is unavailable. `expectPeer` can throw to refuse the server before any call is sent.
+ * It is given for the nodes of a cluster, whose certificates need not name their hosts.
  * @throws RpcError
  */
 export async function connect(
   address: string,
   identity: ClientOptions,
-  expectPeer: (peer: Peer) => void = () => undefined,
+  expectPeer?: (peer: Peer) => void,
 ): Promise<Client> {
   // These modules are imported lazily, because commands that call no server start twice as fast
   // without them.
@@ -67,9 +71,10 @@ export async function connect(
   ]);
   const connectBy = (transport: Transport): Promise<Client> =>
     Client.connect(address, {
+      ...(expectPeer && { serverName: 'localhost' }),
       ...identity,
       whenDisconnected: 'fail',
-      transport: guardedTransport(transport, expectPeer),
+      transport: guardedTransport(transport, expectPeer ?? (() => undefined)),
     });
   try {
     return await connectBy(tlsTransport());

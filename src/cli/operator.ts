@@ -50,13 +50,13 @@ export function connectAsOperator(
   flags: OperatorFlags,
 ): Promise<Client> {
   const joinToken = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
-  const [address, expectPeer] = typeof to === 'string' ? [to, undefined] : [to.address, expectNode(to, identity)];
+  const [address, expectPeer] = typeof to === 'string' ? [to, () => undefined] : [to.address, expectNode(to, identity)];
   if (joinToken === undefined) return connect(address, identity, expectPeer);
   let firstPeer: Peer | undefined;
   const addTokenProof: Interceptor = (next) => (call) =>
     next({ ...call, metadata: { ...call.metadata, ...(firstPeer && proofFor(firstPeer, joinToken)) } });
   return connect(address, { ...identity, interceptors: [addTokenProof] }, (peer) => {
-    expectPeer?.(peer);
+    expectPeer(peer);
     firstPeer ??= peer;
     if (firstPeer.certificate?.fingerprint256 !== peer.certificate?.fingerprint256)
       throw new RpcError('UNAVAILABLE', `${address} has another certificate than before`);

@@ -104,7 +104,13 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
     const targetTransport = 'nodeId' in target ? guardedTransport(transport, expectNode(target, identity)) : transport;
     return Array.from(
       { length: flags.connections },
-      () => new Client(target.address, { ...identity, transport: targetTransport, whenDisconnected: 'fail' }),
+      () =>
+        new Client(target.address, {
+          ...(flags.to && { serverName: 'localhost' }),
+          ...identity,
+          transport: targetTransport,
+          whenDisconnected: 'fail',
+        }),
     );
   });
   try {
