@@ -23,7 +23,7 @@ export interface TestCertificates {
 }
 
 export async function createTestCertificates(): Promise<TestCertificates> {
-  const authority = await createDevelopmentAuthority();
+  const authority = await createDevelopmentAuthority({ days: 730 });
   const otherAuthority = await createDevelopmentAuthority();
   return {
     authority,

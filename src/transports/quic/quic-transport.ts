@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Logger } from '../../base/interfaces/environment.ts';
+import type { Logger, ScheduledTask } from '../../base/interfaces/environment.ts';
 import type {
   Connection,
   ConnectOptions,
@@ -10,6 +10,7 @@ import type {
   ListenOptions,
   Transport,
 } from '../../base/interfaces/transport.ts';
+import { systemClock } from '../../base/system/system-clock.ts';
 import { formatAddress } from '../../base/util/address.ts';
 import { Deferred } from '../../base/util/wait.ts';
 import {
@@ -31,7 +32,7 @@ import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
 import { cannotSharePort, type EngineEnd, handshakeError, identityError, listenError } from './quic-error.ts';
-import { pinsOf, QuicSessions } from './quic-sessions.ts';
+import { QuicSessions, trustOf } from './quic-sessions.ts';
 
 /**
  * Returns the QUIC transport, which runs on the engine in `native/`. Each lane is a bidirectional
@@ -107,6 +108,11 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
         // A client with an expired certificate can get this far only by resuming a session, because
         // a full handshake checks the dates.
         if (expiresAt < Date.now()) return connection.close(CERTIFICATE_REFUSED, describeRefusal('CERT_HAS_EXPIRED'));
+        // If the timer is late, the engine may have accepted this client for an expired authority.
+        if (trustEndsAt < Date.now()) {
+          serveWithOptions(checkedOptions);
+          return connection.close(0, 'an authority of the server has just expired');
+        }
         if (connections.size >= checkedOptions.maxConnections)
           return connection.close(
             0,
@@ -118,13 +124,16 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     },
     formatAddress(ip, port),
   );
-  const serveWithOptions = (given: typeof checkedOptions): void =>
-    socket.engine.serve({
-      ...given,
-      pins: given.ca ? pinsOf(given.ca) : [],
-      mtu: mtuOf(ip),
-      maxBufferedBytes: options.maxBufferedBytes,
-    });
+  let trustEndsAt = Number.POSITIVE_INFINITY;
+  let trustTimer: ScheduledTask | undefined;
+  const serveWithOptions = (given: typeof checkedOptions): void => {
+    const trust = given.ca && trustOf(given.ca);
+    socket.engine.serve({ ...given, pins: [], ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+    trustEndsAt = trust?.endsAt ?? Number.POSITIVE_INFINITY;
+    trustTimer?.cancel();
+    if (Number.isFinite(trustEndsAt))
+      trustTimer = systemClock.schedule(trustEndsAt - Date.now(), () => serveWithOptions(given), { unref: true });
+  };
   try {
     serveWithOptions(checkedOptions);
   } catch (cause) {
@@ -151,6 +160,7 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       socket.flushSoon();
     },
     close: async () => {
+      trustTimer?.cancel();
       for (const connection of connections) connection.close(0, 'the server closed');
       socket.close('the server closed');
     },
