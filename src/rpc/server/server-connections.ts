@@ -4,6 +4,7 @@ import type { Connection } from '../../base/interfaces/transport.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { AddressCounts } from '../../base/util/address-counts.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
+import { expiryOfPeer } from '../../transports/certs/peer-certificate.ts';
 import type { Admission } from '../engine/admission.ts';
 import { CloseCode } from '../engine/close-code.ts';
 import type { MethodTable } from '../engine/method-table.ts';
@@ -63,6 +64,15 @@ export class ServerConnections {
     const { logger } = runtime;
     const { address } = connection.peer;
     logger.debug('a client has connected', { address, transport: connection.protocol });
+    const expiresAt = expiryOfPeer(connection.peer);
+    const expiryTimer =
+      expiresAt === undefined
+        ? undefined
+        : runtime.clock.schedule(
+            expiresAt + 1_000 - runtime.clock.wallNow(),
+            () => calls.retire("the client's certificate has expired"),
+            { unref: true },
+          );
     const calls: ServerCalls = new ServerCalls(
       connection,
       {
@@ -76,6 +86,7 @@ export class ServerConnections {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);
           releaseAddressCount();
+          expiryTimer?.cancel();
           recordClose();
           logger.debug('a client has disconnected', { address, reason: info.reason });
           if (info.code === CloseCode.PROTOCOL_ERROR)
