@@ -58,7 +58,8 @@ async function serve(): Promise<void> {
 }
 
 async function measure({ transport, load, isApart }: Scenario): Promise<Figures> {
-  const connect = (): Promise<Client> => Client.connect(ADDRESS, { ca: identity.ca, transport });
+  const connect = (): Promise<Client> =>
+    Client.connect(ADDRESS, { ca: identity.ca, transport, serverName: 'localhost' });
   const first = await connect();
   const second = isApart ? await connect() : first;
   const [own, other] = [link.client(first), link.client(second)];

@@ -77,7 +77,11 @@ async function measureRpc(
   transport: 'quic' | 'tls',
   { direction, isSecond }: Omit<Transfer, 'transport'>,
 ): Promise<number> {
-  const connection = await Client.connect(`${HOST}:${PORTS.rpc}`, { ca: identity.ca, transport });
+  const connection = await Client.connect(`${HOST}:${PORTS.rpc}`, {
+    ca: identity.ca,
+    transport,
+    serverName: 'localhost',
+  });
   const client = files.client(connection);
   // The first call completes the handshake, which the time of plain TCP does not include either.
   await client.ping();

@@ -7,6 +7,7 @@ import { RpcError } from '../base/errors/rpc-error.ts';
 import { mayBeSecret } from '../base/errors/secrets.ts';
 import type { Peer, Transport } from '../base/interfaces/transport.ts';
 import { parseAddress } from '../base/util/address.ts';
+import { NODE_SERVER_NAME } from '../base/util/node-names.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 
@@ -29,7 +30,7 @@ export function withConnectionOptions(command: Command): Command {
     .option('--key <file>', 'its key (default: RPCNET_KEY, else certs/test_key.pem)')
     .option(
       '--server-name <name>',
-      'DNS name in the certificate of the server (default: the host of the address; localhost for loopback and in cluster commands)',
+      'name in the certificate of the server (default: its host, or localhost for loopback and nodes)',
     );
 }
 
@@ -71,7 +72,7 @@ export async function connect(
   ]);
   const connectBy = (transport: Transport): Promise<Client> =>
     Client.connect(address, {
-      ...(expectPeer && { serverName: 'localhost' }),
+      ...(expectPeer && { serverName: NODE_SERVER_NAME }),
       ...identity,
       whenDisconnected: 'fail',
       transport: guardedTransport(transport, expectPeer ?? (() => undefined)),

@@ -20,6 +20,11 @@ export function isNodeCertificate(certificate: CertificateNames): boolean {
   return nodeNamesIn(certificate).length > 0;
 }
 
+/** Whether the certificate names a node, or a role that a cluster's `authorize` can accept. */
+export function hasNodeIdOrRole(certificate: CertificateNames): boolean {
+  return isNodeCertificate(certificate) || certificate.subjectNames.some((name) => name.startsWith('URI:rpcnet:role:'));
+}
+
 /**
  * Whether the certificate is valid for at least one of `nodeIds`, and for no node outside that
  * list.
@@ -58,6 +63,9 @@ function nodeNamesIn({ subjectNames, isSelfSigned }: CertificateNames): readonly
 
 /** The wildcard node id. A certificate with this id is valid for every node. */
 export const ANY_NODE = '*';
+
+/** The host name in a node's certificate, wherever it runs. Its peers check its node id instead. */
+export const NODE_SERVER_NAME = 'localhost';
 
 const NODE_NAME_PREFIX = 'rpcnet:node:';
 

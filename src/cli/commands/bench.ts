@@ -4,6 +4,7 @@ import { Command, InvalidArgumentError, Option } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { NODE_SERVER_NAME } from '../../base/util/node-names.ts';
 import type { Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
@@ -106,7 +107,7 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
       { length: flags.connections },
       () =>
         new Client(target.address, {
-          ...(flags.to && { serverName: 'localhost' }),
+          ...('nodeId' in target && { serverName: NODE_SERVER_NAME }),
           ...identity,
           transport: targetTransport,
           whenDisconnected: 'fail',

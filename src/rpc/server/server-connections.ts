@@ -1,15 +1,15 @@
 import { AsyncResource } from 'node:async_hooks';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Connection } from '../../base/interfaces/transport.ts';
+import type { Connection, Peer } from '../../base/interfaces/transport.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { AddressCounts } from '../../base/util/address-counts.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
-import { expiryOfPeer } from '../../transports/certs/peer-certificate.ts';
-import type { Admission } from '../engine/admission.ts';
+import { type Admission, expelledCallerError } from '../engine/admission.ts';
 import { CloseCode } from '../engine/close-code.ts';
 import type { MethodTable } from '../engine/method-table.ts';
 import { ServerCalls } from '../engine/server-calls.ts';
 import type { CallMeter } from '../meters/call-meter.ts';
+import { scheduleAtExpiry } from '../peer-expiry.ts';
 import type { Runtime } from '../runtime.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
 import type { ServerSettings } from './server-options.ts';
@@ -64,15 +64,9 @@ export class ServerConnections {
     const { logger } = runtime;
     const { address } = connection.peer;
     logger.debug('a client has connected', { address, transport: connection.protocol });
-    const expiresAt = expiryOfPeer(connection.peer);
-    const expiryTimer =
-      expiresAt === undefined
-        ? undefined
-        : runtime.clock.schedule(
-            expiresAt + 1_000 - runtime.clock.wallNow(),
-            () => calls.retire("the client's certificate has expired"),
-            { unref: true },
-          );
+    const expiryTimer = scheduleAtExpiry(connection.peer, runtime.clock, () =>
+      calls.retire("the client's certificate has expired"),
+    );
     const calls: ServerCalls = new ServerCalls(
       connection,
       {
@@ -105,6 +99,18 @@ export class ServerConnections {
       },
     );
     this.#connections.set(calls, new Deferred());
+  }
+
+  /** Makes the clients that have a certificate reconnect, so that it is verified again. */
+  retireAuthenticated(reason: string): void {
+    for (const calls of this.all()) if (calls.connection.transport.peer.certificate) calls.retire(reason);
+  }
+
+  /** Fails the running calls of expelled nodes, and refuses their further calls. */
+  refuseExpelled(isExpelled: (peer: Peer) => boolean): void {
+    this.#parts.admission.isExpelled = isExpelled;
+    for (const call of this.all().flatMap((calls) => calls.all()))
+      if (!call.isAlwaysTaken && isExpelled(call.peer)) call.failNow(expelledCallerError());
   }
 
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {

@@ -1,6 +1,6 @@
 import { X509Certificate } from 'node:crypto';
 import type { TLSSocket } from 'node:tls';
-import type { Peer, PeerCertificate } from '../../base/interfaces/transport.ts';
+import type { PeerCertificate } from '../../base/interfaces/transport.ts';
 import { isSelfSigned } from './self-signed.ts';
 
 /** Converts a verified X.509 certificate into the `PeerCertificate` that handlers see. */
@@ -10,6 +10,7 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
     subjectNames: splitSubjectNames(certificate.subjectAltName),
     fingerprint256: certificate.fingerprint256,
     raw: certificate.raw,
+    expiresAt: expiryOf(certificate),
     ...(isSelfSigned(certificate) ? { isSelfSigned: true } : {}),
   };
 }
@@ -29,11 +30,6 @@ export function certificateOf(socket: TLSSocket): X509Certificate | undefined {
  */
 export function expiryOf(certificate: X509Certificate): number {
   return Date.parse(certificate.validTo);
-}
-
-/** Returns when a peer's certificate expires. A certificate of the memory network never does. */
-export function expiryOfPeer({ certificate }: Peer): number | undefined {
-  return certificate?.raw.length ? expiryOf(new X509Certificate(certificate.raw)) : undefined;
 }
 
 /**

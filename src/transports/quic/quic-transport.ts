@@ -32,7 +32,8 @@ import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
 import { cannotSharePort, type EngineEnd, handshakeError, identityError, listenError } from './quic-error.ts';
-import { QuicSessions, trustOf } from './quic-sessions.ts';
+import { QuicSessions } from './quic-sessions.ts';
+import { trustOf } from './quic-trust.ts';
 
 /**
  * Returns the QUIC transport, which runs on the engine in `native/`. Each lane is a bidirectional
@@ -108,9 +109,9 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
         // A client with an expired certificate can get this far only by resuming a session, because
         // a full handshake checks the dates.
         if (expiresAt < Date.now()) return connection.close(CERTIFICATE_REFUSED, describeRefusal('CERT_HAS_EXPIRED'));
-        // If the timer is late, the engine may have accepted this client for an expired authority.
-        if (trustEndsAt < Date.now()) {
-          serveWithOptions(checkedOptions);
+        // The timer is late if the wall clock has jumped, so an expired authority may have counted.
+        if (served.changesAt < Date.now()) {
+          serveWithOptions(served.options);
           return connection.close(0, 'an authority of the server has just expired');
         }
         if (connections.size >= checkedOptions.maxConnections)
@@ -124,15 +125,15 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     },
     formatAddress(ip, port),
   );
-  let trustEndsAt = Number.POSITIVE_INFINITY;
+  let served = { options: checkedOptions, changesAt: Number.POSITIVE_INFINITY };
   let trustTimer: ScheduledTask | undefined;
   const serveWithOptions = (given: typeof checkedOptions): void => {
-    const trust = given.ca && trustOf(given.ca);
-    socket.engine.serve({ ...given, pins: [], ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
-    trustEndsAt = trust?.endsAt ?? Number.POSITIVE_INFINITY;
+    const trust = given.ca ? trustOf(given.ca) : { pins: [], changesAt: Number.POSITIVE_INFINITY };
+    socket.engine.serve({ ...given, ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+    served = { options: given, changesAt: trust.changesAt };
     trustTimer?.cancel();
-    if (Number.isFinite(trustEndsAt))
-      trustTimer = systemClock.schedule(trustEndsAt - Date.now(), () => serveWithOptions(given), { unref: true });
+    if (Number.isFinite(trust.changesAt))
+      trustTimer = systemClock.schedule(trust.changesAt - Date.now(), () => serveWithOptions(given), { unref: true });
   };
   try {
     serveWithOptions(checkedOptions);

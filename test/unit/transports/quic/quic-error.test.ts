@@ -86,7 +86,11 @@ describe('the end of a QUIC connection', () => {
 describe('the error of a failed QUIC handshake', () => {
   const failures: readonly { readonly end: EngineEnd; readonly code: ErrorCode; readonly says: RegExp }[] = [
     { end: alert(120), code: 'FAILED_PRECONDITION', says: /node\.local:61000 does not speak rpcnet\/1/ },
-    { end: alert(48), code: 'UNAUTHENTICATED', says: /not signed by the given ca \(unknown authority\)$/ },
+    {
+      end: alert(48),
+      code: 'UNAUTHENTICATED',
+      says: /not signed by the given ca \(unknown authority\); ca must hold its issuer/,
+    },
     { end: alert(45), code: 'UNAUTHENTICATED', says: /has expired or is not valid yet/ },
     { end: alert(42), code: 'UNAUTHENTICATED', says: /not valid for "node\.local"/ },
     { end: alert(116), code: 'UNAUTHENTICATED', says: /a client certificate is required/ },
