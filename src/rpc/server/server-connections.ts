@@ -108,9 +108,10 @@ export class ServerConnections {
 
   /** Fails the running calls of expelled nodes, and refuses their further calls. */
   refuseExpelled(isExpelled: (peer: Peer) => boolean): void {
-    this.#parts.admission.isExpelled = isExpelled;
+    const { admission } = this.#parts;
+    admission.isExpelled = isExpelled;
     for (const call of this.all().flatMap((calls) => calls.all()))
-      if (!call.isAlwaysTaken && isExpelled(call.peer)) call.failNow(expelledCallerError());
+      if (admission.refusesAsExpelled(call, call.peer)) call.failNow(expelledCallerError());
   }
 
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {

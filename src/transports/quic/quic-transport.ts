@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
-import { setImmediate } from 'node:timers';
+import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Logger, ScheduledTask } from '../../base/interfaces/environment.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
 import type {
   Connection,
   ConnectOptions,
@@ -10,7 +10,6 @@ import type {
   ListenOptions,
   Transport,
 } from '../../base/interfaces/transport.ts';
-import { systemClock } from '../../base/system/system-clock.ts';
 import { formatAddress } from '../../base/util/address.ts';
 import { Deferred } from '../../base/util/wait.ts';
 import {
@@ -126,14 +125,14 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     formatAddress(ip, port),
   );
   let served = { options: checkedOptions, changesAt: Number.POSITIVE_INFINITY };
-  let trustTimer: ScheduledTask | undefined;
+  let trustTimer: NodeJS.Timeout | undefined;
   const serveWithOptions = (given: typeof checkedOptions): void => {
     const trust = given.ca ? trustOf(given.ca) : { pins: [], changesAt: Number.POSITIVE_INFINITY };
     socket.engine.serve({ ...given, ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
     served = { options: given, changesAt: trust.changesAt };
-    trustTimer?.cancel();
-    if (Number.isFinite(trust.changesAt))
-      trustTimer = systemClock.schedule(trust.changesAt - Date.now(), () => serveWithOptions(given), { unref: true });
+    clearTimeout(trustTimer);
+    const delayMs = Math.min(trust.changesAt - Date.now(), MAX_TIMEOUT_MS);
+    if (given.ca) trustTimer = setTimeout(() => serveWithOptions(given), Math.max(1, delayMs)).unref();
   };
   try {
     serveWithOptions(checkedOptions);
@@ -161,12 +160,15 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       socket.flushSoon();
     },
     close: async () => {
-      trustTimer?.cancel();
+      clearTimeout(trustTimer);
       for (const connection of connections) connection.close(0, 'the server closed');
       socket.close('the server closed');
     },
   };
 }
+
+/** The longest delay that `setTimeout` supports. */
+const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 function bindSocket(options: ConstructorParameters<typeof QuicSocket>[0], address: string): QuicSocket {
   try {
