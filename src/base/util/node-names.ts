@@ -20,11 +20,6 @@ export function isNodeCertificate(certificate: CertificateNames): boolean {
   return nodeNamesIn(certificate).length > 0;
 }
 
-/** Whether the certificate names a node, or a role that a cluster's `authorize` can accept. */
-export function hasNodeIdOrRole(certificate: CertificateNames): boolean {
-  return isNodeCertificate(certificate) || certificate.subjectNames.some((name) => name.startsWith('URI:rpcnet:role:'));
-}
-
 /**
  * Whether the certificate is valid for at least one of `nodeIds`, and for no node outside that
  * list.

@@ -1,7 +1,7 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Connection } from '../../base/interfaces/transport.ts';
 import { isWildcard } from '../../base/util/address.ts';
-import { hasNodeIdOrRole, NODE_SERVER_NAME } from '../../base/util/node-names.ts';
+import { NODE_SERVER_NAME } from '../../base/util/node-names.ts';
 import { CloseCode } from '../engine/close-code.ts';
 
 /**
@@ -20,21 +20,15 @@ export function defaultServerName(host: string): string {
  * no early data, because the server is not accepted until its handshake is complete.
  * @throws `refusal`, the error of the first handshake, unless the server is a node.
  */
-export async function dialAsNode(
-  dial: (serverName: string) => Promise<Connection>,
-  refusal: unknown,
-): Promise<Connection> {
+export async function dialAsNode(dial: (name: string) => Promise<Connection>, refusal: unknown): Promise<Connection> {
   if (!isRefusal(refusal)) throw refusal;
   const connection = await dial(NODE_SERVER_NAME).catch((error) => Promise.reject(isRefusal(error) ? refusal : error));
-  const { certificate } = connection.peer;
-  if (certificate !== undefined && hasNodeIdOrRole(certificate)) return connection;
+  if (connection.peer.certificate?.subjectNames.some((name) => NODE_OR_ROLE_PATTERN.test(name))) return connection;
   connection.setHandler({ onLane: () => undefined, onClose: () => undefined });
   connection.close(CloseCode.NORMAL, 'another server was expected');
   throw refusal;
 }
 
-function isRefusal(error: unknown): boolean {
-  return RpcError.from(error).code === 'UNAUTHENTICATED';
-}
-
+const isRefusal = (error: unknown): boolean => RpcError.from(error).code === 'UNAUTHENTICATED';
+const NODE_OR_ROLE_PATTERN = /^URI:rpcnet:(?:node|role):/;
 const LOOPBACK_PATTERN = /^(?:::1|(?:::ffff:)?127(?:\.\d+){3})$/;

@@ -64,9 +64,8 @@ export class ServerConnections {
     const { logger } = runtime;
     const { address } = connection.peer;
     logger.debug('a client has connected', { address, transport: connection.protocol });
-    const expiryTimer = scheduleAtExpiry(connection.peer, runtime.clock, () =>
-      calls.retire("the client's certificate has expired"),
-    );
+    const onExpiry = (): void => calls.retire("the client's certificate has expired");
+    const expiryTimer = scheduleAtExpiry(connection.peer, runtime.clock, onExpiry);
     const calls: ServerCalls = new ServerCalls(
       connection,
       {
@@ -99,11 +98,6 @@ export class ServerConnections {
       },
     );
     this.#connections.set(calls, new Deferred());
-  }
-
-  /** Makes the clients that have a certificate reconnect, so that it is verified again. */
-  retireAuthenticated(reason: string): void {
-    for (const calls of this.all()) if (calls.connection.transport.peer.certificate) calls.retire(reason);
   }
 
   /** Fails the running calls of expelled nodes, and refuses their further calls. */

@@ -131,8 +131,8 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     socket.engine.serve({ ...given, ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
     served = { options: given, changesAt: trust.changesAt };
     clearTimeout(trustTimer);
-    const delayMs = Math.min(trust.changesAt - Date.now(), MAX_TIMEOUT_MS);
-    if (given.ca) trustTimer = setTimeout(() => serveWithOptions(given), Math.max(1, delayMs)).unref();
+    const delayMs = Math.max(1, Math.min(trust.changesAt - Date.now(), MAX_TIMEOUT_MS));
+    if (given.ca) trustTimer = setTimeout(() => serveWithOptions(given), delayMs).unref();
   };
   try {
     serveWithOptions(checkedOptions);

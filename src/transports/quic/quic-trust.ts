@@ -23,7 +23,6 @@ export function trustOf(ca: Uint8Array): QuicTrust {
   const certificates = parseCertificates(ca, 'ca');
   const authorities = certificates.filter(isAuthority);
   const validAuthorities = authorities.filter((authority) => startOf(authority) <= now && now < expiryOf(authority));
-  const dates = authorities.flatMap((authority) => [startOf(authority), expiryOf(authority)]);
   return {
     ca: Buffer.from(validAuthorities.join('\n') || KEYLESS_AUTHORITY),
     pins: certificates.map((certificate) => ({
@@ -32,7 +31,7 @@ export function trustOf(ca: Uint8Array): QuicTrust {
       validToMs: expiryOf(certificate),
       isSelfSigned: isSelfSigned(certificate),
     })),
-    changesAt: Math.min(...dates.filter((date) => date > now)),
+    changesAt: Math.min(...authorities.flatMap((one) => [startOf(one), expiryOf(one)]).filter((date) => date > now)),
   };
 }
 
@@ -52,9 +51,7 @@ function isAuthority(certificate: X509Certificate): boolean {
   return certificate.ca || (!certificate.raw.subarray(0, 12).includes(VERSION_FIELD) && isSelfSigned(certificate));
 }
 
-function startOf(certificate: X509Certificate): number {
-  return Date.parse(certificate.validFrom);
-}
+const startOf = (certificate: X509Certificate): number => Date.parse(certificate.validFrom);
 
 /** The start of the DER field `version`, which a certificate of version 1 omits (RFC 5280, 4.1). */
 const VERSION_FIELD = Buffer.from('a0030201', 'hex');
@@ -63,7 +60,4 @@ const VERSION_FIELD = Buffer.from('a0030201', 'hex');
  * Stands in for an empty list of authorities, which the engine refuses. It is a certificate for
  * `CN=none` whose other fields are empty. Without a public key, it can verify no signature.
  */
-const KEYLESS_AUTHORITY = pemBlock(
-  'CERTIFICATE',
-  Buffer.from('3023301c020101300030003000300f310d300b06035504030c046e6f6e6530003000030100', 'hex').toString('base64'),
-);
+const KEYLESS_AUTHORITY = pemBlock('CERTIFICATE', 'MCMwHAIBATAAMAAwADAPMQ0wCwYDVQQDDARub25lMAAwAAMBAA==');
