@@ -66,6 +66,7 @@ describe('a call option of the wrong type', () => {
     [{ idempotent: 'off' }, 'idempotent to be true or false, got "off"'],
     [{ tenant: { id: 1 } }, 'tenant to be a string or a number, got an object'],
     [{ tenant: Number.NaN }, 'tenant to be a string or a number, got NaN'],
+    [{ idempotent: 1n }, 'idempotent to be true or false, got 1n'],
     [{ metadata: 'Bearer secret' }, `metadata to be ${RECORD}, got a string`],
     [{ metadata: new Map() }, `metadata to be ${RECORD}, got an instance of Map`],
     [{ metadata: Promise.resolve({}) }, `metadata to be ${RECORD}, got a promise: await it first`],
