@@ -58,12 +58,12 @@ export class SeedFailures {
  * is passed to the application's waiting call, where those codes would suggest a wrong call.
  */
 function explainSeedError(error: RpcError): RpcError {
-  if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', TOO_OLD_MESSAGE);
+  if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', NOT_A_NODE_MESSAGE);
   return error.code === 'INVALID_ARGUMENT' ? new RpcError('FAILED_PRECONDITION', error.message) : error;
 }
 
 /** The error codes of a seed that retrying will not fix. */
 const REFUSAL_CODES: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION']);
-const TOO_OLD_MESSAGE = 'it is not a node of a cluster, or too old for createPool: upgrade it, or use joinCluster';
+const NOT_A_NODE_MESSAGE = 'it is not a node of a cluster: use a node as the seed, or call this server with a Client';
 const NO_RESPONSE_MESSAGE = 'no response yet: check that it runs, and that no firewall blocks its TCP port';
 const MAX_ADDRESSES_PER_SEED = 8;

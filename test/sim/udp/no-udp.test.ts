@@ -57,19 +57,16 @@ for (const seed of [1, 2])
     });
   });
 
-describe('a node of a release without the fallback', () => {
-  it('is asked once, and a node without UDP advises its upgrade', async () => {
+describe('a node that gets gossip neither over UDP nor over its links', () => {
+  it('advises to allow UDP', async () => {
     const network = new FirewalledCluster();
-    const earlier = await network.node('n0', { tuning: { reliablePing: false } });
-    let asked = 0;
+    const seed = await network.node('n0', { tuning: { reliablePing: false } });
     const handle = (): never => {
-      asked++;
-      throw new RpcError('UNIMPLEMENTED', 'no such method');
+      throw new RpcError('UNAVAILABLE', 'no fallback');
     };
-    earlier.server.registerMethod({ kind: 'unary', method: udpMethod, handle });
+    seed.server.registerMethod({ kind: 'unary', method: udpMethod, handle });
     await network.node('n1', { seeds: ['n0:1000'], gossipAddress: 'n1:2000', gossipAdvertiseAddress: 'nowhere:2000' });
     await network.advance(20_000);
-    assert.equal(asked, 1);
-    assert.match(network.logs.join('\n'), /no gossip arrives .*upgrade the others/);
+    assert.match(network.logs.join('\n'), /no gossip arrives .*allow UDP between the nodes/);
   });
 });

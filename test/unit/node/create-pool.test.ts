@@ -175,12 +175,12 @@ describe('a pool without a view', () => {
     assert.equal(await cluster.caller({ connection: { interceptors: [addToken] } }).call(), 'seed');
   });
 
-  it('says that a seed without the method must be upgraded', async () => {
+  it('says that a plain server cannot be a seed', async () => {
     const cluster = new OutsideCluster();
     await cluster.network.run(
       new Server({ cert: 'any', key: 'any', runtime: cluster.network.host('seed') }).listen('seed:1'),
     );
-    await assert.rejects(cluster.caller().call(), { code: 'FAILED_PRECONDITION', message: /seed:1: .*upgrade it/ });
+    await assert.rejects(cluster.caller().call(), { code: 'FAILED_PRECONDITION', message: /seed:1: it is not a node/ });
   });
 });
 
