@@ -1,6 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
+import { hostname } from 'node:os';
 import { parseAddress } from '../../base/util/address.ts';
 
 /** The parts of an HTTP request that identify its sender. */
@@ -50,6 +51,26 @@ export function refusalOf(
     return undefined;
   return { status: 401, text: 'The token is missing or wrong: send it as Authorization: Bearer' };
 }
+
+/**
+ * Access control for the metrics and the list of nodes, which need no token. A request from this
+ * machine under a name that a stranger can register may come from a web page (DNS rebinding).
+ */
+export function metricsRefusalOf(
+  { ip = '', headers }: RequestSender,
+  options: AccessOptions,
+): AccessRefusal | undefined {
+  const host = hostOf(headers.host ?? '');
+  const isOwnName = [hostname(), ...(options.allowedHosts ?? [])].some((name) => name.toLowerCase() === host);
+  if (!isLoopback(ip) || isOwnName || isIP(host) !== 0 || PRIVATE_NAME.test(host)) return undefined;
+  return {
+    status: 421,
+    text: `This is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address`,
+  };
+}
+
+/** Names without a dot, and those under a suffix that public DNS does not have. */
+const PRIVATE_NAME = /^[^.]*$|\.(?:localhost|local|internal|svc)\.?$/;
 
 /** The HTTP status and text with which a request for the live page is refused. */
 export interface AccessRefusal {

@@ -7,6 +7,7 @@ import { Deferred } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
 import { bindError } from '../../transports/checked-options.ts';
+import { metricsRefusalOf } from './access.ts';
 import { withDirectServers } from './direct-servers.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
@@ -52,6 +53,7 @@ export class AdminPort {
    */
   readonly address: string;
   readonly #server: MonitoredServer;
+  readonly #options: AdminOptions;
   readonly #livePage: LivePage;
   readonly #scrapeTargets: ScrapeTargets;
   readonly #httpServer: HttpServer;
@@ -62,6 +64,7 @@ export class AdminPort {
     const { address, port } = http.address() as AddressInfo;
     this.address = formatAddress(address, port);
     this.#server = server;
+    this.#options = options;
     this.#livePage = new LivePage(overviewSourceOf(server), server.runtime.clock, options);
     this.#scrapeTargets = new ScrapeTargets(server, this.address);
     this.#httpServer = http;
@@ -128,6 +131,9 @@ export class AdminPort {
   #respond(request: IncomingMessage, response: ServerResponse): void {
     const path = pathOf(request);
     if (request.method !== 'GET') return reply(response, 405, 'Only GET is answered here');
+    const sender = { ip: request.socket.remoteAddress, headers: request.headers };
+    const refusal = path === '/metrics' || path === '/sd' ? metricsRefusalOf(sender, this.#options) : undefined;
+    if (refusal) return reply(response, refusal.status, refusal.text);
     switch (path) {
       case '/livez':
         return reply(response, 200, 'alive');
