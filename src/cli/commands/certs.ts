@@ -27,6 +27,10 @@ export function certsCommand(): Command {
       'make a certificate for each of these nodes instead, with the authority in the folder if there is one; "*" is for operators',
     )
     .option('--client <name...>', 'the same for clients, which cannot take part in the cluster')
+    .option(
+      '--ca <folder>',
+      'for production: keep the authority in this folder, and write only its certificate to --out; it is created if the folder has none',
+    )
     .option('--host <name...>', 'host names and IP addresses besides localhost, 127.0.0.1 and ::1')
     .option('--days <number>', 'how long they are valid', parseDays, 365)
     .option('--force', 'overwrite existing files')
@@ -36,6 +40,7 @@ export function certsCommand(): Command {
 
 interface CertsOptions {
   readonly out: string;
+  readonly ca?: string;
   readonly node?: readonly string[];
   readonly client?: readonly string[];
   readonly host?: readonly string[];
@@ -65,26 +70,41 @@ export async function writeCertificates(options: CertsOptions): Promise<readonly
   if (hasKeyText(out)) throw invalidSecret('--out', 'the path of a folder, not the text of a key or certificate');
   const certificatesToIssue = wantedCertificates({ ...options, days });
   const isShared = options.node === undefined && options.client === undefined;
-  const existingAuthority = isShared ? undefined : await readAuthority(out);
+  if (isShared && options.ca !== undefined)
+    throw new RpcError('INVALID_ARGUMENT', '--ca needs --node or --client, to name the holder of the certificate');
+  const { ca: caFolder = out } = options;
+  const folderOf = (name: string): string => (name === 'ca' ? caFolder : out);
+  const existingAuthority = isShared ? undefined : await readAuthority(caFolder);
   const files = [...(existingAuthority ? [] : ['ca']), ...certificatesToIssue.keys()].flatMap((name) => [
-    join(out, `${name}_cert.pem`),
-    join(out, `${name}_key.pem`),
+    join(folderOf(name), `${name}_cert.pem`),
+    join(folderOf(name), `${name}_key.pem`),
   ]);
+  const caCopy = caFolder === out ? undefined : join(out, 'ca_cert.pem');
+  // A renewal keeps the file, which has two authorities while one replaces the other.
+  const copiesCa = caCopy !== undefined && !(await pathExists(caCopy));
   if (!force) await refuseExisting(files, 'add --force to overwrite, or choose another --out');
-  const authority = existingAuthority ?? (await createDevelopmentAuthority({ days }));
+  const authority =
+    existingAuthority ?? (await createDevelopmentAuthority({ days: caCopy ? Math.max(days, CA_DAYS) : days }));
+  if (caCopy !== undefined && !copiesCa && !(await readFile(caCopy, 'latin1')).includes(authority.cert.trim()))
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `${caCopy} lacks the authority of ${caFolder}; add it, or choose another --out`,
+    );
   const newCertificates = new Map(existingAuthority ? [] : [['ca', authority]]);
   for (const [name, certificate] of certificatesToIssue)
     newCertificates.set(name, { ...authority, ...(await authority.issue(certificate)) });
   try {
     await mkdir(out, { recursive: true });
+    await mkdir(caFolder, { recursive: true, mode: 0o700 });
     for (const [name, { cert, key }] of newCertificates) {
-      await writeFile(join(out, `${name}_cert.pem`), cert);
-      await writeKey(join(out, `${name}_key.pem`), key);
+      await writeFile(join(folderOf(name), `${name}_cert.pem`), cert);
+      await writeKey(join(folderOf(name), `${name}_key.pem`), key);
     }
+    if (copiesCa) await writeFile(caCopy, authority.cert);
   } catch (cause) {
     throw cannotWrite(out, cause, 'choose another --out');
   }
-  return files;
+  return copiesCa ? [...files, caCopy] : files;
 }
 
 /**
@@ -185,4 +205,5 @@ function parseDays(text: string): number {
   throw new InvalidArgumentError(`Expected a whole number of days from 1 to ${MAX_VALIDITY_DAYS}.`);
 }
 
+const CA_DAYS = 3_650;
 const MAX_VALIDITY_DAYS = 36_500;
