@@ -36,10 +36,7 @@ export function refusalOf(
 ): AccessRefusal | undefined {
   const host = hostOf(headers.host ?? '');
   if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.some((name) => name.toLowerCase() === host))
-    return {
-      status: 421,
-      text: `The page is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address`,
-    };
+    return misdirected(host);
   const isForwarded = PROXY_HEADERS.some((name) => headers[name] !== undefined);
   if (isLoopback(ip) && !isForwarded) return undefined;
   if (options.token === undefined)
@@ -53,26 +50,34 @@ export function refusalOf(
 }
 
 /**
- * Access control for the metrics and the list of nodes, which need no token. A request from this
- * machine under a name that a stranger can register may come from a web page (DNS rebinding).
+ * Protects every path of the admin port against DNS rebinding. Returns the reason to refuse a
+ * request from this machine whose `Host` is a public DNS name, because a website can point such a
+ * name at loopback. Other machines may use any name, as Prometheus does.
+ *
+ * A port that other machines can reach serves its probes under any name, because a proxy on this
+ * machine may forward the health checks of a load balancer.
  */
-export function metricsRefusalOf(
+export function hostRefusalOf(
+  path: string,
   { ip = '', headers }: RequestSender,
-  options: AccessOptions,
+  { allowedHosts = [], boundIp }: AccessOptions & { readonly boundIp: string },
 ): AccessRefusal | undefined {
+  const isProbe = path === '/livez' || path === '/readyz';
+  if (!isLoopback(boundIp) && (isProbe || !isLoopback(ip))) return undefined;
   const host = hostOf(headers.host ?? '');
-  const isOwnName = [hostname(), ...(options.allowedHosts ?? [])].some((name) => name.toLowerCase() === host);
-  if (!isLoopback(ip) || isOwnName || isIP(host) !== 0 || PRIVATE_NAME.test(host)) return undefined;
-  return {
-    status: 421,
-    text: `This is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address`,
-  };
+  if (isIP(host) !== 0 || PRIVATE_NAME.test(host)) return undefined;
+  return [hostname(), ...allowedHosts].some((name) => name.toLowerCase() === host) ? undefined : misdirected(host);
 }
 
 /** Names without a dot, and those under a suffix that public DNS does not have. */
 const PRIVATE_NAME = /^[^.]*$|\.(?:localhost|local|internal|svc)\.?$/;
 
-/** The HTTP status and text with which a request for the live page is refused. */
+function misdirected(host: string): AccessRefusal {
+  const advice = 'add the name to allowedHosts, or use the IP address';
+  return { status: 421, text: `The page is not served as ${JSON.stringify(host)}: ${advice}` };
+}
+
+/** The HTTP status and text with which a request is refused. */
 export interface AccessRefusal {
   readonly status: number;
   readonly text: string;

@@ -7,7 +7,7 @@ import { Deferred } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
 import { bindError } from '../../transports/checked-options.ts';
-import { metricsRefusalOf } from './access.ts';
+import { type AccessOptions, hostRefusalOf } from './access.ts';
 import { withDirectServers } from './direct-servers.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
@@ -33,10 +33,11 @@ export interface AdminOptions {
   readonly token?: string;
   /**
    * Host names under which the live page may be opened, in addition to `localhost` and IP
-   * addresses. Default: none.
+   * addresses. On loopback, the other paths also refuse a public name unless it is listed here.
+   * Default: none.
    *
    * Other names are refused, because any website could point its own name at this port and read the
-   * page (DNS rebinding).
+   * responses (DNS rebinding).
    */
   readonly allowedHosts?: readonly string[];
 }
@@ -53,7 +54,7 @@ export class AdminPort {
    */
   readonly address: string;
   readonly #server: MonitoredServer;
-  readonly #options: AdminOptions;
+  readonly #access: AccessOptions & { readonly boundIp: string };
   readonly #livePage: LivePage;
   readonly #scrapeTargets: ScrapeTargets;
   readonly #httpServer: HttpServer;
@@ -64,7 +65,7 @@ export class AdminPort {
     const { address, port } = http.address() as AddressInfo;
     this.address = formatAddress(address, port);
     this.#server = server;
-    this.#options = options;
+    this.#access = { ...options, boundIp: address };
     this.#livePage = new LivePage(overviewSourceOf(server), server.runtime.clock, options);
     this.#scrapeTargets = new ScrapeTargets(server, this.address);
     this.#httpServer = http;
@@ -132,7 +133,7 @@ export class AdminPort {
     const path = pathOf(request);
     if (request.method !== 'GET') return reply(response, 405, 'Only GET is answered here');
     const sender = { ip: request.socket.remoteAddress, headers: request.headers };
-    const refusal = path === '/metrics' || path === '/sd' ? metricsRefusalOf(sender, this.#options) : undefined;
+    const refusal = hostRefusalOf(path, sender, this.#access);
     if (refusal) return reply(response, refusal.status, refusal.text);
     switch (path) {
       case '/livez':

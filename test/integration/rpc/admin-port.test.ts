@@ -18,6 +18,17 @@ describe('the admin port', () => {
     assert.ok((await socket.toArray().catch(() => [])).join('').split('200 OK').length < 100);
   });
 
+  it('refuses a public host name on every path when it listens on loopback', async (t) => {
+    const server = new Server({ cert: 'cert', key: 'key' });
+    t.after(() => server.close());
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0', allowedHosts: ['Ops.example.com'] });
+    for (const path of ['/livez', '/readyz', '/metrics', '/metrics?a', '/sd', '/', '/api/stream', '/nothing'])
+      for (const host of ['page.example.com:9700', 'localhost.example.com', 'svc.example.com.'])
+        assert.equal((await get(address, path, { host })).status, 421, `${host}${path}`);
+    for (const host of ['localhost:1', '[::1]:1', '10.0.0.1', 'cluster:1', 'a.b.svc', 'a.local', 'ops.example.com:1'])
+      assert.equal((await get(address, '/metrics', { host })).status, 200, host);
+  });
+
   it('does not open unless allowedHosts is a list of names', async (t) => {
     const server = new Server({ cert: 'cert', key: 'key' });
     t.after(() => server.close());
@@ -92,7 +103,7 @@ describe('the admin port', () => {
     await network.run(server.listen('server:1'));
     assert.deepEqual(await get(address, '/livez'), { status: 200, body: 'alive\n' });
     assert.deepEqual(await get(address, '/readyz'), { status: 200, body: 'ready\n' });
-    assert.match((await get(address, '/metrics', { host: 'any.example' })).body, /^# HELP rpcnet_/);
+    assert.match((await get(address, '/metrics')).body, /^# HELP rpcnet_/);
     assert.deepEqual(await get(address, '/sd'), { status: 200, body: `[{"targets":["${address}"],"labels":{}}]` });
     assert.equal((await get(address, '/api/stream', { host: 'evil.example' })).status, 421);
     assert.match((await get(address, '/')).body, /<title>RpcNet/);

@@ -1,6 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type AccessOptions, type RequestSender, refusalOf } from '../../../../src/observability/monitoring/access.ts';
+import {
+  type AccessOptions,
+  hostRefusalOf,
+  type RequestSender,
+  refusalOf,
+} from '../../../../src/observability/monitoring/access.ts';
 
 interface Case {
   readonly title: string;
@@ -81,4 +86,19 @@ describe('the page of an admin port', () => {
     status,
   } of cases)
     it(title, () => assert.equal(refusalOf(path, { ip, headers }, options)?.status, status));
+});
+
+describe('an admin port that listens on all addresses', () => {
+  const statusOf = (path: string, ip: string) =>
+    hostRefusalOf(path, { ip, headers: { host: 'shop.example.com' } }, { boundIp: '::' })?.status;
+
+  it('refuses a public host name from loopback', () => {
+    for (const path of ['/metrics', '/sd'])
+      for (const ip of ['127.0.0.1', '::ffff:127.0.0.1', '::1']) assert.equal(statusOf(path, ip), 421);
+  });
+
+  it('serves other machines and probes under any name', () => {
+    assert.equal(statusOf('/metrics', '10.0.0.7'), undefined);
+    for (const path of ['/livez', '/readyz']) assert.equal(statusOf(path, '127.0.0.1'), undefined);
+  });
 });
