@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import type { Command } from 'commander';
 import { describe, invalidSecret } from '../base/errors/expect.ts';
 import { RpcError } from '../base/errors/rpc-error.ts';
@@ -9,6 +8,7 @@ import type { Peer, Transport } from '../base/interfaces/transport.ts';
 import { parseAddress } from '../base/util/address.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
+import { findCommandPaths } from '../transports/certs/load-identity.ts';
 
 /** The command-line flags that configure TLS for the connection to a server. */
 export interface ConnectionFlags {
@@ -23,10 +23,10 @@ export function withConnectionOptions(command: Command): Command {
   return command
     .option(
       '--ca <file>',
-      'authority that signed the certificate of the server (default: RPCNET_CA, else certs/ca_cert.pem)',
+      'authority that signed the certificate of the server (default: RPCNET_CA, else the one in certs)',
     )
-    .option('--cert <file>', 'own certificate (default: RPCNET_CERT, else certs/test_cert.pem)')
-    .option('--key <file>', 'its key (default: RPCNET_KEY, else certs/test_key.pem)')
+    .option('--cert <file>', 'own certificate (default: RPCNET_CERT, else the one in certs)')
+    .option('--key <file>', 'its key (default: RPCNET_KEY, else the one in certs)')
     .option('--server-name <name>', 'DNS name in the certificate of the server (default: localhost)');
 }
 
@@ -81,13 +81,13 @@ export async function connect(
 
 /**
  * Reads the certificate, key and certificate authority for a connection. Flags take precedence over
- * environment variables. If neither names a file, the files that `rpcnet certs` wrote are used.
+ * environment variables. If neither names a file, the files in `./certs` are used.
  */
 export async function readIdentity(flags: ConnectionFlags): Promise<ClientOptions> {
   const { RPCNET_CA, RPCNET_CERT, RPCNET_KEY, RPCNET_SERVER_NAME } = process.env;
   const configuredPaths = { ca: flags.ca ?? RPCNET_CA, cert: flags.cert ?? RPCNET_CERT, key: flags.key ?? RPCNET_KEY };
   const hasConfiguredPath = Object.values(configuredPaths).some((path) => path !== undefined);
-  const paths = hasConfiguredPath ? configuredPaths : findDevelopmentFiles();
+  const paths = hasConfiguredPath ? configuredPaths : await findDefaultFiles();
   const serverName = flags.serverName ?? RPCNET_SERVER_NAME;
   const files = await Promise.all(
     Object.entries(paths).map(async ([name, path]) => (path === undefined ? [] : [[name, await readPem(name, path)]])),
@@ -96,13 +96,12 @@ export async function readIdentity(flags: ConnectionFlags): Promise<ClientOption
 }
 
 /**
- * Finds the development certificates in `./certs`. If there is no authority file, the certificate
- * is taken to be self-signed. If its key is missing too, the certificate is used only to verify the
- * server.
+ * Finds the files in `./certs`. If there is no authority file, the certificate is taken to be
+ * self-signed. If its key is missing too, the certificate is used only to verify the server.
  */
-function findDevelopmentFiles(): Partial<typeof DEVELOPMENT_FILES> {
-  const { ca, cert, key } = DEVELOPMENT_FILES;
-  if (existsSync(ca)) return DEVELOPMENT_FILES;
+async function findDefaultFiles(): Promise<Omit<ConnectionFlags, 'serverName'>> {
+  const { caPath: ca, certPath: cert, keyPath: key } = await findCommandPaths('certs');
+  if (existsSync(ca)) return existsSync(cert) ? { ca, cert, key } : { ca };
   if (!existsSync(cert)) return {};
   return existsSync(key) ? { cert, key } : { ca: cert };
 }
@@ -123,9 +122,3 @@ async function readPem(name: string, path: string): Promise<Buffer> {
     );
   }
 }
-
-const DEVELOPMENT_FILES = {
-  ca: join('certs', 'ca_cert.pem'),
-  cert: join('certs', 'test_cert.pem'),
-  key: join('certs', 'test_key.pem'),
-};

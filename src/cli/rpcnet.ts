@@ -30,6 +30,7 @@ const program = new Command('rpcnet')
 Examples:
   rpcnet init hello                                           create a project with a running cluster
   rpcnet certs                                                create certificates for development
+  rpcnet certs --ca ../ca --node worker-1                     issue one for production
   rpcnet gateway --listen 127.0.0.1:4001                      serve a pool of models to OpenAI clients
   rpcnet expose http://127.0.0.1:8000 --seed 127.0.0.1:4001   add a model server to it
   rpcnet methods 127.0.0.1:4000                               what can be called

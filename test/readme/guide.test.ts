@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import { after, before, describe, it } from 'node:test';
 import { GUIDE_PAGES, GuideReader } from '../support/guide-reader.ts';
 
-const missing = ['curl', 'git', 'openssl'].find((program) => spawnSync(program, ['--help']).error !== undefined);
+const missing = ['curl', 'git'].find((program) => spawnSync(program, ['--help']).error !== undefined);
 
 describe('a reader who follows the guide in one project', { skip: missing && `${missing} is not installed` }, () => {
   let reader: GuideReader;

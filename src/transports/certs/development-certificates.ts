@@ -1,10 +1,9 @@
 import { createPrivateKey, KeyObject, randomBytes, type webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
-import type { Extension, JsonGeneralName } from '@peculiar/x509';
+import type { Extension, JsonGeneralName, X509Certificate } from '@peculiar/x509';
 import { expectInteger, expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
 import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
 import { ANY_NODE, nodeName } from '../../base/util/node-names.ts';
-import { checkKeyPair } from './pem.ts';
 
 export interface DevelopmentCertificateOptions {
   /** DNS names and IP addresses, in addition to `localhost`, `127.0.0.1` and `::1`. */
@@ -76,14 +75,33 @@ export async function createDevelopmentCertificates(
 export async function createDevelopmentAuthority(
   options: AllowUndefined<DevelopmentCertificateOptions> = {},
 ): Promise<DevelopmentAuthority> {
-  checkOptions(options as DevelopmentCertificateOptions);
+  return authorityOf(await createAuthority(DEVELOPMENT_CA_NAME, options as DevelopmentCertificateOptions));
+}
+
+/** Restores an authority from a certificate and key that were created earlier. */
+export function authorityOf(authority: MadeCertificate): DevelopmentAuthority {
+  return {
+    ...authority,
+    issue: (options = {}) => issueCertificate(authority, options as DevelopmentCertificateOptions),
+  };
+}
+
+/** How the common name of every development authority begins. @internal */
+export const DEVELOPMENT_CA_NAME = 'RpcNet development CA';
+
+/** Creates a self-signed authority whose common name begins with `namePrefix`. @internal */
+export async function createAuthority(
+  namePrefix: string,
+  options: DevelopmentCertificateOptions,
+): Promise<MadeCertificate> {
+  checkOptions(options);
   const x509 = await loadX509Library();
   const keyPair = await generateKeys();
   // The name gets a random suffix. If two authorities had the same name, mixing them up would make
   // TLS report a bad signature instead of an unknown authority.
-  const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
+  const name = [{ CN: [`${namePrefix} ${randomBytes(4).toString('hex')}`] }];
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    ...validityPeriod(options as DevelopmentCertificateOptions),
+    ...validityPeriod(options),
     serialNumber: randomSerial(),
     name,
     keys: keyPair,
@@ -94,42 +112,37 @@ export async function createDevelopmentAuthority(
       await x509.SubjectKeyIdentifierExtension.create(keyPair.publicKey),
     ],
   });
-  return authorityOf({ cert: certificate.toString('pem').concat('\n'), key: keyPem(keyPair) });
+  return { cert: certificate.toString('pem').concat('\n'), key: keyPem(keyPair) };
 }
 
 /**
- * Restores an authority from a certificate and key that were created earlier.
- * @throws RpcError `INVALID_ARGUMENT` when the key does not belong to the certificate.
+ * Signs a new certificate with a new key. The authority's key must be EC P-256. `role` becomes the
+ * URI `rpcnet:role:NAME`. @internal
  */
-export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthority {
-  const { publicKey } = checkKeyPair({ cert, key, certName: 'the certificate of the authority', keyName: 'its key' });
-  const issueCertificate = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
-    checkOptions(options);
-    const x509 = await loadX509Library();
-    const leafKey = await generateKeys();
-    const issuer = {
-      publicKey: await importKey('spki', publicKey.export({ type: 'spki', format: 'der' }), 'verify'),
-      privateKey: await importKey('pkcs8', createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }), 'sign'),
-    };
-    const leafCertificate = await x509.X509CertificateGenerator.create({
-      ...validityPeriod(options),
-      serialNumber: randomSerial(),
-      // Pass the name as `utf8String`. In a plain string, the library would interpret quotes,
-      // backslashes and a leading #.
-      subject: new x509.Name([{ CN: [{ utf8String: commonNameOf(options) }] }]),
-      issuer: new x509.X509Certificate(cert).subject,
-      publicKey: leafKey.publicKey,
-      signingKey: issuer.privateKey,
-      signingAlgorithm: KEY_ALGORITHM,
-      extensions: await leafExtensions(x509, { ...options, leafKey: leafKey.publicKey, issuer: issuer.publicKey }),
-    });
-    return { cert: leafCertificate.toString('pem').concat('\n'), key: keyPem(leafKey) };
-  };
-  return { cert, key, issue: issueCertificate };
-}
-
-function importKey(format: 'spki' | 'pkcs8', der: Buffer, usage: 'sign' | 'verify'): Promise<webcrypto.CryptoKey> {
-  return crypto.subtle.importKey(format, der, KEY_ALGORITHM, true, [usage]);
+export async function issueCertificate(
+  { cert, key }: MadeCertificate,
+  options: DevelopmentCertificateOptions,
+  role?: string,
+): Promise<MadeCertificate> {
+  checkOptions(options);
+  const x509 = await loadX509Library();
+  const leafKey = await generateKeys();
+  const issuer = new x509.X509Certificate(cert);
+  const signingKey = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' });
+  const certificate = await x509.X509CertificateGenerator.create({
+    ...validityPeriod(options),
+    serialNumber: randomSerial(),
+    // Pass the name as `utf8String`. In a plain string, the library would interpret quotes,
+    // backslashes and a leading #.
+    subject: new x509.Name([{ CN: [{ utf8String: commonNameOf(options) }] }]),
+    // QUIC compares names byte by byte, so the name must keep the encoding that its tool chose.
+    issuer: issuer.subjectName,
+    publicKey: leafKey.publicKey,
+    signingKey: await crypto.subtle.importKey('pkcs8', signingKey, KEY_ALGORITHM, false, ['sign']),
+    signingAlgorithm: KEY_ALGORITHM,
+    extensions: await leafExtensions(x509, { ...options, role, leafKey: leafKey.publicKey, issuer }),
+  });
+  return { cert: certificate.toString('pem').concat('\n'), key: keyPem(leafKey) };
 }
 
 function commonNameOf({ commonName, nodeId }: DevelopmentCertificateOptions): string {
@@ -150,25 +163,29 @@ function checkOptions(options: DevelopmentCertificateOptions): void {
 }
 
 interface LeafOptions extends DevelopmentCertificateOptions {
+  readonly role: string | undefined;
   readonly leafKey: webcrypto.CryptoKey;
-  readonly issuer: webcrypto.CryptoKey;
+  readonly issuer: X509Certificate;
 }
 
 async function leafExtensions(x509: X509Library, options: LeafOptions): Promise<Extension[]> {
   const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
   const names = subjectNames(options);
+  // Tools derive this id from the key in different ways, and OpenSSL needs the issuer's own.
+  const issuerKeyId = options.issuer.getExtension(x509.SubjectKeyIdentifierExtension)?.keyId;
   return [
     new x509.BasicConstraintsExtension(false, undefined, true),
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
     new x509.ExtendedKeyUsageExtension(options.isClient ? [clientAuth] : [serverAuth, clientAuth]),
     ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names)]),
     await x509.SubjectKeyIdentifierExtension.create(options.leafKey),
-    await x509.AuthorityKeyIdentifierExtension.create(options.issuer),
+    ...(issuerKeyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(issuerKeyId)]),
   ];
 }
 
-function subjectNames({ hosts = [], isClient = false, nodeId }: DevelopmentCertificateOptions): JsonGeneralName[] {
+function subjectNames({ hosts = [], isClient = false, nodeId, role }: LeafOptions): JsonGeneralName[] {
   const names = [...new Set([...(isClient ? [] : DEFAULT_HOSTS), ...hosts])].map(toGeneralName);
+  if (role !== undefined) names.push({ type: 'url', value: `rpcnet:role:${role}` });
   return nodeId === undefined ? names : [...names, { type: 'url', value: nodeName(nodeId) }];
 }
 
