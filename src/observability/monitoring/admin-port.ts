@@ -7,6 +7,7 @@ import { Deferred } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
 import { bindError } from '../../transports/checked-options.ts';
+import { type AccessOptions, hostRefusalOf } from './access.ts';
 import { withDirectServers } from './direct-servers.ts';
 import { createHttpServer } from './http-server.ts';
 import type { OverviewSource } from './live-overview.ts';
@@ -32,10 +33,11 @@ export interface AdminOptions {
   readonly token?: string;
   /**
    * Host names under which the live page may be opened, in addition to `localhost` and IP
-   * addresses. Default: none.
+   * addresses. On loopback, the other paths also refuse a public name unless it is listed here.
+   * Default: none.
    *
    * Other names are refused, because any website could point its own name at this port and read the
-   * page (DNS rebinding).
+   * responses (DNS rebinding).
    */
   readonly allowedHosts?: readonly string[];
 }
@@ -52,6 +54,7 @@ export class AdminPort {
    */
   readonly address: string;
   readonly #server: MonitoredServer;
+  readonly #access: AccessOptions & { readonly boundIp: string };
   readonly #livePage: LivePage;
   readonly #scrapeTargets: ScrapeTargets;
   readonly #httpServer: HttpServer;
@@ -62,6 +65,7 @@ export class AdminPort {
     const { address, port } = http.address() as AddressInfo;
     this.address = formatAddress(address, port);
     this.#server = server;
+    this.#access = { ...options, boundIp: address };
     this.#livePage = new LivePage(overviewSourceOf(server), server.runtime.clock, options);
     this.#scrapeTargets = new ScrapeTargets(server, this.address);
     this.#httpServer = http;
@@ -128,6 +132,9 @@ export class AdminPort {
   #respond(request: IncomingMessage, response: ServerResponse): void {
     const path = pathOf(request);
     if (request.method !== 'GET') return reply(response, 405, 'Only GET is answered here');
+    const sender = { ip: request.socket.remoteAddress, headers: request.headers };
+    const refusal = hostRefusalOf(path, sender, this.#access);
+    if (refusal) return reply(response, refusal.status, refusal.text);
     switch (path) {
       case '/livez':
         return reply(response, 200, 'alive');
