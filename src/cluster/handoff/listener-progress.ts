@@ -15,6 +15,8 @@ export class ListenerProgress {
   finished: KeyAssignment;
   /** The last assignment whose listeners have started. */
   started: KeyAssignment;
+  /** Whether the last run has failed, so that the state of any former key may still be unsaved. */
+  hasUnsavedState = false;
   #isRunning = false;
   /** Why the listeners will run next. */
   #trigger: 'change' | 'repeat' | 'stale' = 'change';
@@ -62,6 +64,16 @@ export class ListenerProgress {
 
   finish(): void {
     this.finished = this.started;
+    this.hasUnsavedState = false;
     this.#isRunning = false;
+  }
+
+  /** Ends a run that has failed. It is repeated with the newest assignment. */
+  fail(wasStale: boolean): void {
+    if (this.finished.isEmpty) this.finished = this.started;
+    this.hasUnsavedState = !this.finished.isEmpty;
+    this.#isRunning = false;
+    if (wasStale) this.markStale();
+    else this.repeat();
   }
 }
