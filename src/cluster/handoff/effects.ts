@@ -10,6 +10,10 @@ export interface HandoffView {
   readonly isReady: boolean;
   /** All other nodes, by node id. */
   readonly nodes: ReadonlyMap<string, NodeInstance & { readonly gossipState: GossipState; readonly tags: Tags }>;
+  /** By when the workers of an older cluster find this one, if its seed has restarted. */
+  readonly foundBy?: number;
+  /** Whether the local node has begun its cluster, and so may be a seed that has restarted. */
+  readonly isFounder?: boolean;
   readonly quorum: QuorumState;
   /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   readonly lostCount: number;

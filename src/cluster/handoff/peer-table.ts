@@ -12,7 +12,8 @@ export class PeerTable {
    * {@link recordServed} runs for every call.
    */
   #takenOverPeers: readonly HandoffPeer[] = [];
-  #lastServedAt: number | undefined;
+  /** When the local worker last served a key that a worker which it does not know may hold. */
+  lastServedAt: number | undefined;
   #lastQueryId = 0;
 
   get all(): readonly HandoffPeer[] {
@@ -39,7 +40,7 @@ export class PeerTable {
     if (knownPeer !== undefined && knownPeer.epoch >= instance.epoch) return this.find(instance);
     const gossipState = gossipStateOf(instance, view);
     if (instance.nodeId === view.self.nodeId || gossipState === 'left') return undefined;
-    const peer = new HandoffPeer(instance, this.#lastServedAt);
+    const peer = new HandoffPeer(instance, this.lastServedAt);
     peer.applyGossip(gossipState, now);
     this.#peersById.set(instance.nodeId, peer);
     return peer;
@@ -79,7 +80,6 @@ export class PeerTable {
 
   /** Records that a handler or a background job has started for a key. */
   recordServed(self: Claimant, hash: number, now: number): void {
-    this.#lastServedAt = now;
     for (const peer of this.#takenOverPeers) if (outranks(peer, self, hash)) peer.recordTakeover(now);
   }
 
@@ -89,7 +89,7 @@ export class PeerTable {
    * appears from now on cannot have had such an overlap.
    */
   recordIdle(): void {
-    this.#lastServedAt = undefined;
+    this.lastServedAt = undefined;
   }
 
   /**

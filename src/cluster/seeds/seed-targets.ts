@@ -203,6 +203,11 @@ export class SeedPresence {
     );
   }
 
+  /** Whether any address of the seed leads to one of the members that are `present`. */
+  leadsToAny(seed: Seed, present: ReadonlySet<string>): boolean {
+    return (this.#addressesBySeed.get(seed) ?? [seed.text]).some((address) => this.#isPresent(address, present));
+  }
+
   /** Returns the targets that do not lead to any of the members that are `present`. */
   absent(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     const isPresent = ({ address }: SeedTarget): boolean => this.#isPresent(address, present);

@@ -101,6 +101,8 @@ export type JoinReply =
        * that its own clock is behind.
        */
       readonly presentEpoch: number;
+      /** For how much longer the seed may be found by a cluster that it had before a restart. */
+      readonly mayBeFoundForMs?: number;
     }
   | {
       readonly kind: 'refused';
@@ -146,6 +148,7 @@ export const joinReplyCodec: Codec<JoinReply> = {
     writeList(writer, value.members, writeRecord);
     writer.writeUint8(value.hasMore ? 1 : 0);
     writer.writeVarint(value.presentEpoch);
+    if (value.mayBeFoundForMs) writer.writeVarint(value.mayBeFoundForMs);
   },
   decode(reader) {
     const replyKind = reader.readUint8();
@@ -173,6 +176,7 @@ function readAcceptedReply(reader: ByteReader): JoinReply {
     members,
     hasMore,
     presentEpoch,
+    ...(reader.remaining === 0 ? {} : { mayBeFoundForMs: reader.readVarint() }),
   };
 }
 

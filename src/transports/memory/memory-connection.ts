@@ -392,7 +392,11 @@ export class MemoryEnvironment {
     return port;
   }
 
+  /** The addresses at which a socket has ever been bound. */
+  readonly usedAddresses: Set<string> = new Set();
+
   bind(socket: MemorySocket): void {
+    this.usedAddresses.add(socket.address);
     this.#boundSockets.set(socket.address, socket);
     this.#crashedEndpoints.delete(socket.address);
   }

@@ -122,6 +122,7 @@ class MemoryListener implements Listener, MemorySocket {
   readonly address: string;
   readonly fingerprint: string | undefined;
   readonly isShared = false;
+  readonly isFirstAtAddress: boolean;
   readonly #environment: MemoryEnvironment;
   readonly #options: MemoryListenerOptions;
   readonly #connections = new Set<MemoryConnection>();
@@ -130,6 +131,7 @@ class MemoryListener implements Listener, MemorySocket {
     this.#environment = environment;
     this.#options = options;
     this.address = options.address;
+    this.isFirstAtAddress = !environment.usedAddresses.has(options.address);
     this.fingerprint = options.certificate?.fingerprint256;
   }
 
