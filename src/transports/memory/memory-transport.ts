@@ -17,6 +17,7 @@ import {
   DEFAULT_MAX_CONNECTIONS,
   expectAddress,
 } from '../checked-options.ts';
+import { asRefusedPort } from '../refused-port.ts';
 import { canonicalAddress, MemoryConnection, type MemoryEnvironment, type MemorySocket } from './memory-connection.ts';
 
 /** The transport of one endpoint of a memory network. */
@@ -109,7 +110,9 @@ async function dial(
 const FIRST_RESEND_MS = 1_000;
 
 function noListenerError(address: string): RpcError {
-  return new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true });
+  return asRefusedPort(
+    new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true }),
+  );
 }
 
 interface MemoryListenerOptions {

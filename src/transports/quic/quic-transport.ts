@@ -30,7 +30,14 @@ import { watchForClosedPort } from './closed-port.ts';
 import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
-import { cannotSharePort, type EngineEnd, handshakeError, identityError, listenError } from './quic-error.ts';
+import {
+  CLOSED_PORT,
+  cannotSharePort,
+  type EngineEnd,
+  handshakeError,
+  identityError,
+  listenError,
+} from './quic-error.ts';
 import { pinsOf, QuicSessions } from './quic-sessions.ts';
 
 /**
@@ -230,8 +237,6 @@ async function connectQuic(attempt: ConnectAttempt, signal: AbortSignal): Promis
  * connection to one as a connection to the local machine, so QUIC does the same.
  */
 const LOOPBACK_BY_WILDCARD: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
-
-const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
 /**
  * The UDP socket that all QUIC clients of the process share for one address family. It is opened
