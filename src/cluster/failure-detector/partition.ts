@@ -96,6 +96,12 @@ export class PartitionDetector {
     return reachable === expected || !this.#isMinority(reachable, expected);
   }
 
+  /** How many nodes the cluster lacks to have its expected size. */
+  absentCount(nowMs: number): number {
+    const { reachable, expected } = this.#expectedNodesAt(nowMs);
+    return expected - reachable;
+  }
+
   /** Returns the ids of the nodes that have failed but are still expected to come back. */
   missedIds(nowMs: number): readonly string[] {
     return [...this.#expectedNodesAt(nowMs).missedIds()];

@@ -53,7 +53,7 @@ export type HandoffEffect =
   | { readonly kind: 'release'; readonly assignment: KeyAssignment; readonly isStale: boolean }
   | { readonly kind: 'warn'; readonly about: HandoffWarning; readonly nodeId?: string };
 
-export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenceExpired' | 'takenOver';
+export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'shutOut' | 'takenOver';
 
 /**
  * How long calls wait for nodes that do not respond.

@@ -29,6 +29,11 @@ export class PartitionReport {
     return this.#context.phase === 'running' && this.#context.partition.hasQuorum(now);
   }
 
+  /** How many nodes the cluster lacks to have its expected size. */
+  absentCount(now: number): number {
+    return this.#context.partition.absentCount(now);
+  }
+
   /** Returns the ids of the nodes that have failed but are still expected to come back. */
   missedIds(now: number): readonly string[] {
     return this.#context.phase === 'running' ? this.#context.partition.missedIds(now) : [];
