@@ -57,7 +57,9 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
     const slotsText = capacity === undefined ? String(usedSlots) : `${usedSlots} of ${capacity}`;
     return [
       service.name || '(no name)',
-      String(service.workers),
+      service.refusingWorkers
+        ? warnIf(true, `${service.workers}, ${service.refusingWorkers} refusing keys`)
+        : String(service.workers),
       stuckHandlers
         ? warnIf(true, `${slotsText}, ${stuckHandlers} stuck`)
         : warnIf(usedSlots >= (capacity ?? Number.POSITIVE_INFINITY), slotsText),

@@ -1,13 +1,14 @@
+/** The mark with which every transport reports a closed port, as opposed to a silent machine. */
 import type { RpcError } from '../base/errors/rpc-error.ts';
 
-/** Marks the error of an attempt to connect whose machine has said that nothing listens there. */
+/** Marks the error of a connection attempt whose machine has replied that the port is closed. */
 export function asRefusedPort(error: RpcError): RpcError {
-  REFUSED_PORTS.add(error);
-  return error;
+  return Object.defineProperty(error, REFUSED_PORT, { value: true });
 }
 
+/** Whether a connection attempt has failed because the port is closed. */
 export function isRefusedPort(error: RpcError): boolean {
-  return REFUSED_PORTS.has(error);
+  return REFUSED_PORT in error;
 }
 
-const REFUSED_PORTS = new WeakSet<RpcError>();
+const REFUSED_PORT = Symbol('refusedPort');

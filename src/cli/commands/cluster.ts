@@ -10,6 +10,7 @@ import {
   type CallReport,
   type ClusterStatus,
   drillMethod,
+  forgetMethod,
   type NodeStatus,
   reportMethod,
   tagMethod,
@@ -19,7 +20,7 @@ import {
 import type { DrillOptions } from '../../cluster/admin/drill.ts';
 import { eventText, tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
-import type { Tags } from '../../cluster/swim/node-info.ts';
+import { isActive, type Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { type CallRate, outgoingRatesBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
 import { withGatewayFailures } from '../../observability/monitoring/model-servers.ts';
@@ -66,6 +67,7 @@ export function clusterCommand(): Command {
     .addCommand(checkCommand())
     .addCommand(tagCommand())
     .addCommand(drillCommand())
+    .addCommand(forgetCommand())
     .addCommand(expelCommand())
     .addCommand(readmitCommand())
     .addCommand(rotateKeyCommand())
@@ -74,7 +76,7 @@ export function clusterCommand(): Command {
 
 const CLUSTER_HELP = `
 The certificate of a node is enough to look. Changes take one that fits every node, as rpcnet certs --node '*' makes it, or the join token.
-On a terminal, all changes but tag ask first, unless you pass --yes. expel, readmit and rotate-key fail if a node did not confirm.
+On a terminal, all changes but tag ask first, unless you pass --yes. forget, expel, readmit and rotate-key fail if a node did not confirm.
 
 Examples:
   rpcnet cluster nodes 127.0.0.1:4001                         all nodes, as this one sees them
@@ -83,6 +85,7 @@ Examples:
   rpcnet cluster check 127.0.0.1:4001                         whether all nodes agree
   rpcnet cluster tag 127.0.0.1:4001 worker-1 role=            take a worker out of its pool
   rpcnet cluster drill 127.0.0.1:4001 worker-1 --seconds 10   have it play dead, to practise a failure
+  rpcnet cluster forget 127.0.0.1:4001                        say that the missing nodes have stopped for good
   rpcnet cluster expel 127.0.0.1:4001 worker-7 --reason sold  keep a node out for good
   rpcnet cluster readmit 127.0.0.1:4001 worker-7              let it join again
   rpcnet cluster rotate-key 127.0.0.1:4001                    replace the gossip key`;
@@ -449,25 +452,70 @@ function drillCommand(): Command {
     .option('-y, --yes', 'do not ask first');
 }
 
-/**
- * Connects directly to the given node and calls `method` there. The call cannot be relayed, because
- * a node does not accept changes from other nodes.
- */
+function forgetCommand(): Command {
+  const json = '{"forgotten":["…"],"confirmed","unreached":["…"]}';
+  return operatorCommand<ActionFlags>('forget', { json }, async (operator) => {
+    const { client, options, flags, args } = operator;
+    expectNodes(args, 0);
+    const { nodes } = await client.unary(viewMethod, '', options);
+    await confirm('Have all missing nodes stopped for good? If they still run, writes will be lost.', flags);
+    const forgottenIds = new Set<string>();
+    const failures = new Map<string, string>();
+    // Each node misses only the nodes that it has seen itself, so one node cannot speak for all.
+    const activeNodes = nodes.filter(({ state }) => isActive(state));
+    await askEach(activeNodes, async (node) => {
+      try {
+        for (const nodeId of await callNode(operator, node, { method: forgetMethod, request: { kind: 'forget' } }))
+          forgottenIds.add(nodeId);
+      } catch (thrown) {
+        failures.set(node.nodeId, RpcError.from(thrown).message);
+      }
+    });
+    const [forgotten, confirmed] = [[...forgottenIds].sort(), activeNodes.length - failures.size];
+    const summary = `Forgot ${forgotten.join(', ') || 'no node'}: ${confirmed} of ${activeNodes.length} nodes confirmed`;
+    console.log(flags.json ? jsonText({ forgotten, confirmed, unreached: [...failures.keys()] }) : lineText(summary));
+    for (const [nodeId, message] of failures) console.error(lineText(`not confirmed by ${nodeId}: ${message}`));
+    if (failures.size > 0) throw new ProblemFound();
+  })
+    .description('Say that the missing nodes have stopped for good, so that the others serve keys and writes again.')
+    .option('-y, --yes', 'do not ask first');
+}
+
+interface NodeChange<TRequest, TResponse> {
+  readonly method: MethodDescriptor<TRequest, TResponse>;
+  readonly request: TRequest;
+}
+
+/** Looks up a node by its id, and makes a change there. */
 async function changeNode<TRequest, TResponse>(
-  { client, options, changing, identity, flags }: Operator,
+  operator: Operator,
   nodeId: string,
-  { method, request }: { readonly method: MethodDescriptor<TRequest, TResponse>; readonly request: TRequest },
+  change: NodeChange<TRequest, TResponse>,
 ): Promise<TResponse> {
-  const { nodes, seenBy } = await client.unary(viewMethod, '', options);
+  const { nodes, seenBy } = await operator.client.unary(viewMethod, '', operator.options);
   const node = nodes.find((one) => one.nodeId === nodeId);
   if (node === undefined)
     throw new RpcError(
       'NOT_FOUND',
       `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`,
     );
+  return callNode(operator, node, change);
+}
+
+/**
+ * Connects directly to the given node and calls `method` there. The call cannot be relayed, because
+ * a node does not accept changes from other nodes.
+ */
+async function callNode<TRequest, TResponse>(
+  { changing, identity, flags }: Operator,
+  node: NodeStatus,
+  { method, request }: NodeChange<TRequest, TResponse>,
+): Promise<TResponse> {
   const nodeClient = await connectAsOperator(node, identity, flags);
   try {
-    return await nodeClient.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
+    return await nodeClient.unary(method, request, {
+      metadata: { ...changing.metadata, [TARGET_ID_KEY]: node.nodeId },
+    });
   } finally {
     await nodeClient.close();
   }

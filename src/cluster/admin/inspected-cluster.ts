@@ -28,5 +28,6 @@ export interface InspectedCluster {
   onExpulsion(listener: (nodeId: string) => void): () => void;
   updateTags(tags: Tags): void;
   removeTag(key: string): void;
+  forgetMissingNodes(): readonly string[];
   drill(options: DrillOptions): Promise<void>;
 }

@@ -10,10 +10,10 @@ export interface HandoffView {
   readonly isReady: boolean;
   /** All other nodes, by node id. */
   readonly nodes: ReadonlyMap<string, NodeInstance & { readonly gossipState: GossipState; readonly tags: Tags }>;
-  /** By when the workers of an older cluster find this one, if its seed has restarted. */
-  readonly foundBy?: number;
-  /** Whether the local node has begun its cluster, and so may be a seed that has restarted. */
-  readonly isFounder?: boolean;
+  /** The time by which the workers of an older cluster have found a seed that has restarted. */
+  readonly seedSearchEndsAt: number;
+  /** Whether the local node has founded its cluster, and so may be a seed that has restarted. */
+  readonly isFounder: boolean;
   readonly quorum: QuorumState;
   /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   readonly lostCount: number;
@@ -48,12 +48,18 @@ export type HandoffEffect =
   | { readonly kind: 'syncView'; readonly peer: NodeInstance }
   /**
    * End the calls for keys outside the assignment, run the application's `onOwnersChange`
-   * listeners, and then call `handleReleased`.
+   * listeners, and then call `handleReleased` or `handleReleaseFailed`.
    */
   | { readonly kind: 'release'; readonly assignment: KeyAssignment; readonly isStale: boolean }
   | { readonly kind: 'warn'; readonly about: HandoffWarning; readonly nodeId?: string };
 
-export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'shutOut' | 'takenOver';
+export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'takenOver' | KeyRefusal['kind'];
+
+/** What happens to a call. `refuse` makes its caller look for another owner. */
+export type Verdict = 'run' | 'hold' | 'refuse' | 'unavailable';
+
+/** Why a worker cannot serve its keys: it may be cut off, or a peer does not release them. */
+export type KeyRefusal = { readonly kind: 'noMajority' } | { readonly kind: 'notReleased'; readonly nodeId: string };
 
 /**
  * How long calls wait for nodes that do not respond.

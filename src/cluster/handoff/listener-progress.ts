@@ -70,6 +70,7 @@ export class ListenerProgress {
 
   /** Ends a run that has failed. It is repeated with the newest assignment. */
   fail(wasStale: boolean): void {
+    // A worker serves the keys that it gains from the start of a run, so it has state for them now.
     if (this.finished.isEmpty) this.finished = this.started;
     this.hasUnsavedState = !this.finished.isEmpty;
     this.#isRunning = false;

@@ -13,7 +13,7 @@ export class PeerTable {
    */
   #takenOverPeers: readonly HandoffPeer[] = [];
   /** When the local worker last served a key that a worker which it does not know may hold. */
-  lastServedAt: number | undefined;
+  #lastServedAt: number | undefined;
   #lastQueryId = 0;
 
   get all(): readonly HandoffPeer[] {
@@ -40,7 +40,7 @@ export class PeerTable {
     if (knownPeer !== undefined && knownPeer.epoch >= instance.epoch) return this.find(instance);
     const gossipState = gossipStateOf(instance, view);
     if (instance.nodeId === view.self.nodeId || gossipState === 'left') return undefined;
-    const peer = new HandoffPeer(instance, this.lastServedAt);
+    const peer = new HandoffPeer(instance, this.#lastServedAt);
     peer.applyGossip(gossipState, now);
     this.#peersById.set(instance.nodeId, peer);
     return peer;
@@ -78,6 +78,23 @@ export class PeerTable {
     for (const peer of peers) peer.query(kind, () => ++this.#lastQueryId);
   }
 
+  /**
+   * Asks the responding peers to release their keys once more, if another peer was lost before it
+   * had answered. That loss may be a partition, which the responding peers had not noticed when
+   * they answered. Returns whether a query is pending.
+   */
+  queryAgainAfterLoss(): boolean {
+    if (this.all.filter((peer) => peer.takeLostClaim()).length === 0) return false;
+    const respondingPeers = this.all.filter(({ state }) => state === 'active');
+    this.query(respondingPeers, 'release');
+    return this.hasPending('release');
+  }
+
+  /** Records that the local worker has served a key, for the peers that it meets later. */
+  recordServedAny(now: number): void {
+    this.#lastServedAt = now;
+  }
+
   /** Records that a handler or a background job has started for a key. */
   recordServed(self: Claimant, hash: number, now: number): void {
     for (const peer of this.#takenOverPeers) if (outranks(peer, self, hash)) peer.recordTakeover(now);
@@ -89,7 +106,7 @@ export class PeerTable {
    * appears from now on cannot have had such an overlap.
    */
   recordIdle(): void {
-    this.lastServedAt = undefined;
+    this.#lastServedAt = undefined;
   }
 
   /**

@@ -59,6 +59,8 @@ export class HandoffPeer implements Claimant {
   #isConfirmedDead = false;
   /** Whether the peer claims keys, according to its latest status or to {@link assumeClaim}. */
   #claimsKeys = false;
+  /** Set when the local worker gives up on the peer before the peer has released its keys. */
+  #hasLostClaim = false;
   #lastStatusAt = Number.NEGATIVE_INFINITY;
 
   /**
@@ -167,6 +169,11 @@ export class HandoffPeer implements Claimant {
     );
   }
 
+  /** Whether the peer has responded to the local worker's claim without releasing the keys. */
+  get isWithholdingKeys(): boolean {
+    return this.#pendingQuery?.kind === 'release' && this.#status?.answers === this.#pendingQuery.id;
+  }
+
   /** Whether gossip and the peer's own status disagree on whether the peer is ready. */
   get contradictsGossip(): boolean {
     return (
@@ -244,6 +251,13 @@ export class HandoffPeer implements Claimant {
     if (this.#state === 'active' && this.isParticipant) this.#pendingQuery = { id: nextId(), kind };
   }
 
+  /** Returns true once after the local worker has given up on a claim that it sent to the peer. */
+  takeLostClaim(): boolean {
+    const hasLostClaim = this.#hasLostClaim;
+    this.#hasLostClaim = false;
+    return hasLostClaim;
+  }
+
   /** Stops waiting for the peer to release keys, because the local worker no longer wants them. */
   withdrawClaim(): void {
     if (this.#pendingQuery?.kind === 'release') this.#pendingQuery = undefined;
@@ -317,6 +331,7 @@ export class HandoffPeer implements Claimant {
 
   /** Stops waiting for the peer. */
   #giveUp(state: Exclude<PeerState, 'active'>): void {
+    this.#hasLostClaim ||= state !== 'notSharing' && this.#pendingQuery?.kind === 'release';
     this.#state = state;
     this.#claimsKeys = false;
     this.#pendingQuery = undefined;

@@ -101,8 +101,8 @@ export type JoinReply =
        * that its own clock is behind.
        */
       readonly presentEpoch: number;
-      /** For how much longer the seed may be found by a cluster that it had before a restart. */
-      readonly mayBeFoundForMs?: number;
+      /** For how much longer a cluster that the seed had before a restart may still find it. */
+      readonly seedSearchMs?: number;
     }
   | {
       readonly kind: 'refused';
@@ -148,7 +148,7 @@ export const joinReplyCodec: Codec<JoinReply> = {
     writeList(writer, value.members, writeRecord);
     writer.writeUint8(value.hasMore ? 1 : 0);
     writer.writeVarint(value.presentEpoch);
-    if (value.mayBeFoundForMs) writer.writeVarint(value.mayBeFoundForMs);
+    if (value.seedSearchMs) writer.writeVarint(value.seedSearchMs);
   },
   decode(reader) {
     const replyKind = reader.readUint8();
@@ -176,7 +176,7 @@ function readAcceptedReply(reader: ByteReader): JoinReply {
     members,
     hasMore,
     presentEpoch,
-    ...(reader.remaining === 0 ? {} : { mayBeFoundForMs: reader.readVarint() }),
+    ...(reader.remaining === 0 ? {} : { seedSearchMs: reader.readVarint() }),
   };
 }
 

@@ -4,7 +4,7 @@ import { html, nothing } from './lit-html.js';
 
 /**
  * Renders the table that shows the utilization of each service. A long list is truncated, and is
- * then sorted so that services with waiting calls come first.
+ * then sorted so that services with refused keys or waiting calls come first.
  *
  * @param {readonly ServiceOverview[]} services
  */
@@ -12,7 +12,7 @@ export function serviceTable(services) {
   if (services.length === 0) return nothing;
   const hiddenRowCount = services.length - MAX_ROWS;
   const compareByNeed = (/** @type {ServiceOverview} */ a, /** @type {ServiceOverview} */ b) =>
-    b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
+    (b.refusingWorkers ?? 0) - (a.refusingWorkers ?? 0) || b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
   const shownServices = hiddenRowCount > 0 ? services.toSorted(compareByNeed).slice(0, MAX_ROWS) : services;
   const hasModels = services.some(({ isModelRow }) => isModelRow);
   const failureHeaders = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
@@ -32,7 +32,7 @@ function serviceRow(service, hasModels) {
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
     <td class="slots">${slotUsage(service)}${stuckNote(service)}</td>
-    <td data-label="Workers">${service.workers.toLocaleString('en')}</td>
+    <td data-label="Workers">${service.workers.toLocaleString('en')}${refusalNote(service)}</td>
     <td data-label="Waiting" class=${waitingClass}>${waitingCalls.toLocaleString('en')}</td>
     <td data-label="Longest wait" class=${waitingClass}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
     <td data-label="First item p50">${firstItemP50Ms === undefined ? '–' : msText(firstItemP50Ms)}</td>
@@ -54,6 +54,12 @@ function failedCell(label, share) {
 function stuckNote({ stuckHandlers }) {
   if (!stuckHandlers) return nothing;
   return html`, <span class="bad" title="Handlers that still run long after their calls have ended. The worker's log names the method.">${stuckHandlers} stuck</span>`;
+}
+
+/** @param {ServiceOverview} service */
+function refusalNote({ refusingWorkers }) {
+  if (!refusingWorkers) return nothing;
+  return html`, <span class="bad" title="These workers reach no majority, or another worker does not release their keys. Their logs say what to do.">${refusingWorkers} refusing keys</span>`;
 }
 
 /** @param {ServiceOverview} service */

@@ -150,6 +150,12 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     assert.match(legacy[2], /standard input is not UTF-8/u);
   });
 
+  it('tells every node to forget the missing nodes, and takes no node id', async () => {
+    const [all, one] = await Promise.all([run('cluster', 'forget'), run('cluster', 'forget', 'worker')]);
+    assert.deepEqual(all, [0, 'Forgot no node: 2 of 2 nodes confirmed\n', '']);
+    assert.match(one[2], /expected nothing after the address, got worker/);
+  });
+
   it('changes the tags of another node', async () => {
     assert.deepEqual(await run('cluster', 'tag', 'worker', 'role=', 'zone=a', '--json'), [0, '{"zone":"a"}\n', '']);
   });

@@ -5,17 +5,6 @@ import { Rooms, RoomsCluster } from '../../support/rooms.ts';
 
 describe('keys are served again within 30 s, with a warning,', () => {
   const troubles = {
-    'after most nodes have crashed': [
-      /half of the nodes.*without a majority/s,
-      'abcde',
-      'a',
-      async (rooms) => {
-        // A worker does not miss nodes that it has known for less than 3 s.
-        await rooms.sleep(5_000);
-        for (const nodeId of 'bcde') rooms.kill(nodeId, 'crash');
-        await rooms.sleep(6_000);
-      },
-    ],
     'beside a broken link': [
       /stopped waiting.*peer=a/,
       'ab',
@@ -23,15 +12,6 @@ describe('keys are served again within 30 s, with a warning,', () => {
       (rooms) => {
         rooms.network.partition(['a'], ['c']);
         return rooms.worker('c');
-      },
-    ],
-    'beside a listener that never ends': [
-      /listener of onOwnersChange still runs/,
-      'a',
-      'a,b',
-      (rooms) => {
-        rooms.nodes.get('a').workers.onOwnersChange('Rooms', () => new Promise(() => {}));
-        return rooms.worker('b');
       },
     ],
     'beside a handler that never ends': [

@@ -8,6 +8,7 @@ import {
   type CallReport,
   type ClusterStatus,
   drillMethod,
+  forgetMethod,
   type NodeStatus,
   reportMethod,
   settingsMethod,
@@ -439,6 +440,7 @@ describe('the certificate of a single node', () => {
       await assert.rejects(network.run(client.unary(actMethod, expulsion, options)), denied);
       await assert.rejects(network.run(client.unary(tagMethod, { role: null }, options)), denied);
       await assert.rejects(network.run(client.unary(drillMethod, { kind: 'dead', forMs: 1 }, options)), denied);
+      await assert.rejects(network.run(client.unary(forgetMethod, { kind: 'forget' }, options)), denied);
     }
     await client.close();
   });
