@@ -121,7 +121,7 @@ class Workers {
   #viewOf(nodeId) {
     const nodes = new Map(this.#knownNodes.get(nodeId));
     const self = { ...instanceOf(nodeId), idHash: hashText(nodeId) };
-    const connectivity = { quorum: 'majority', lostCount: 0, respondingCount: nodes.size + 1 };
+    const connectivity = { seedSearchEndsAt: 0, quorum: 'majority', lostCount: 0, respondingCount: nodes.size + 1 };
     return { self, isReady: true, nodes, ...connectivity, matches: () => true };
   }
 }
