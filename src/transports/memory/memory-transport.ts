@@ -1,4 +1,5 @@
 import { expectInteger, expectText } from '../../base/errors/expect.ts';
+import { asRefusedPort } from '../../base/errors/refused-port.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type {
   Connection,
@@ -17,7 +18,6 @@ import {
   DEFAULT_MAX_CONNECTIONS,
   expectAddress,
 } from '../checked-options.ts';
-import { asRefusedPort } from '../refused-port.ts';
 import { canonicalAddress, MemoryConnection, type MemoryEnvironment, type MemorySocket } from './memory-connection.ts';
 
 /** The transport of one endpoint of a memory network. */

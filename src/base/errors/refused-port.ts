@@ -1,5 +1,5 @@
 /** The mark with which every transport reports a closed port, as opposed to a silent machine. */
-import type { RpcError } from '../base/errors/rpc-error.ts';
+import type { RpcError } from './rpc-error.ts';
 
 /** Marks the error of a connection attempt whose machine has replied that the port is closed. */
 export function asRefusedPort(error: RpcError): RpcError {
