@@ -1,4 +1,5 @@
 import { expectInteger, expectText } from '../../base/errors/expect.ts';
+import { asRefusedPort } from '../../base/errors/refused-port.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type {
   Connection,
@@ -109,7 +110,9 @@ async function dial(
 const FIRST_RESEND_MS = 1_000;
 
 function noListenerError(address: string): RpcError {
-  return new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true });
+  return asRefusedPort(
+    new RpcError('UNAVAILABLE', `Nothing listens at ${address} in the memory network`, { notTaken: true }),
+  );
 }
 
 interface MemoryListenerOptions {
@@ -122,6 +125,7 @@ class MemoryListener implements Listener, MemorySocket {
   readonly address: string;
   readonly fingerprint: string | undefined;
   readonly isShared = false;
+  readonly isFirstAtAddress: boolean;
   readonly #environment: MemoryEnvironment;
   readonly #options: MemoryListenerOptions;
   readonly #connections = new Set<MemoryConnection>();
@@ -130,6 +134,7 @@ class MemoryListener implements Listener, MemorySocket {
     this.#environment = environment;
     this.#options = options;
     this.address = options.address;
+    this.isFirstAtAddress = !environment.usedAddresses.has(options.address);
     this.fingerprint = options.certificate?.fingerprint256;
   }
 
