@@ -1,8 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
-import { spendRequests } from '../../rpc/streams/held-requests.ts';
 import { DONE, settleQuietly } from '../../rpc/streams/iteration.ts';
-import { openRequests } from '../../rpc/streams/request-source.ts';
-import { isSpent } from '../../rpc/streams/spent-streams.ts';
+import { openRequests, SourcedRequests } from '../../rpc/streams/request-source.ts';
 
 /**
  * Wraps a stream of requests that can be read only once, and keeps its first item so that the call
@@ -30,10 +28,7 @@ export class ReplayableRequests {
    */
   forAttempt(): AsyncIterable<unknown> {
     const reader = this.#currentReader;
-    const requests: AsyncIterable<unknown> = {
-      [Symbol.asyncIterator]: () => this.#openIterator(reader, isSpent(requests)),
-    };
-    return requests;
+    return new AttemptRequests(() => this.#openIterator(reader));
   }
 
   /**
@@ -64,18 +59,12 @@ export class ReplayableRequests {
     this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
   }
 
-  /** `isRetry` says that an interceptor of the connection resends the requests after a failure. */
-  #openIterator(reader: Reader, isRetry: boolean): AsyncIterator<unknown> {
+  #openIterator(reader: Reader): AsyncIterator<unknown> {
     if (reader !== this.#currentReader) return { next: () => this.#readNextRequest(reader) };
     if (reader.state !== 'new') {
       // The same attempt iterates over the requests a second time. Only the source knows whether
-      // that restarts or continues the stream, so open the source again and allow no more retries.
+      // that restarts the stream or is refused, so open the source again and allow no more retries.
       this.commit();
-      if (isRetry) {
-        // Left open, the source would go on after the items that the failed call has taken.
-        this.close();
-        spendRequests(this.#requestSource);
-      }
       return openRequests(this.#requestSource) as AsyncIterator<unknown>;
     }
     this.#iterator ??= openRequests(this.#requestSource);
@@ -101,6 +90,24 @@ export class ReplayableRequests {
     this.#isCommitted = true;
     this.#firstItem = undefined;
     return Promise.resolve(iterator.next());
+  }
+}
+
+/** The requests of one attempt. The call closes their source, so an attempt has nothing to release. */
+class AttemptRequests extends SourcedRequests<unknown> {
+  readonly isReplayable = false;
+  readonly source = undefined;
+  readonly #open: () => AsyncIterator<unknown>;
+
+  constructor(open: () => AsyncIterator<unknown>) {
+    super();
+    this.#open = open;
+  }
+
+  release(): void {}
+
+  [Symbol.asyncIterator](): AsyncIterator<unknown> {
+    return this.#open();
   }
 }
 

@@ -1,0 +1,72 @@
+// A stream that was read or closed looks like an empty or a shorter one, so a second call with it
+// fails. The exception is an asynchronous iterator that the application has written itself, such as
+// an outbox that outlives a reconnect. It may go on in a later call.
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { DONE, isNodeStream } from './iteration.ts';
+
+/**
+ * - `open`: a call is using the stream.
+ * - `closed`: that call has ended, so a later call must find an item.
+ * - `idle`: that call was waiting for an item, so a later call may also wait, and then find the end.
+ * - `lossy`: an item has gone to the read of an ended call.
+ */
+type StreamState = 'open' | 'closed' | 'idle' | 'lossy';
+
+const STATES = new WeakMap<object, StreamState>();
+
+export function isUsed(stream: object): boolean {
+  return STATES.has(stream);
+}
+
+/** Records that a call uses `stream`. @throws RpcError if another call has used it */
+export function claim(stream: object): void {
+  if (STATES.has(stream)) throw usedStreamError();
+  STATES.set(stream, 'open');
+}
+
+export function markUsed(stream: object): void {
+  STATES.set(stream, 'open');
+}
+
+/** Returns whether a stream is neither a generator, nor a stream or iterator of the runtime. */
+export function isHandWritten(stream: object): boolean {
+  const isBuiltIn = Object.prototype.isPrototypeOf.call(ASYNC_ITERATOR_PROTOTYPE, stream);
+  return !(isBuiltIn || isNodeStream(stream) || stream instanceof ReadableStream);
+}
+
+const ASYNC_ITERATOR_PROTOTYPE: object = Object.getPrototypeOf(Object.getPrototypeOf(async function* () {}).prototype);
+
+/** Like {@link claim} for a stream that may go on. Returns the iterator that the call must use. */
+export function goOn<T>(stream: object, iterator: AsyncIterator<T>): AsyncIterator<T> {
+  const earlier = STATES.get(stream);
+  if (earlier === 'open' || earlier === 'lossy') throw usedStreamError();
+  STATES.set(stream, 'open');
+  let [reads, isReading, hasWaited, isClosed] = [0, false, false, false];
+  return {
+    async next() {
+      const isFirstAgain = ++reads === 1 && earlier !== undefined;
+      if (isFirstAgain) queueMicrotask(() => process.nextTick(() => (hasWaited = true)));
+      isReading = true;
+      const result = await iterator.next();
+      isReading = false;
+      if (isClosed && !result.done) STATES.set(stream, 'lossy');
+      if (isClosed) return DONE;
+      const isSpent = isFirstAgain && result.done && !(earlier === 'idle' && hasWaited);
+      if (isSpent || STATES.get(stream) === 'lossy') throw usedStreamError();
+      return result;
+    },
+    async return() {
+      isClosed = true;
+      const isIdle = isReading || (reads === 0 && earlier === 'idle');
+      if (STATES.get(stream) === 'open') STATES.set(stream, isIdle ? 'idle' : 'closed');
+      return (await iterator.return?.()) ?? DONE;
+    },
+  };
+}
+
+function usedStreamError(): RpcError {
+  return new RpcError(
+    'INVALID_ARGUMENT',
+    'The stream of requests was already used by a call, so items may be missing: pass a new stream, or a function that opens a new one each time',
+  );
+}
