@@ -1,5 +1,6 @@
 import { BLOCK_BYTES, releaseBlock, takeBlock } from '../../base/util/buffer-pool.ts';
 import { MalformedBytesError } from '../../base/util/byte-reader.ts';
+import { takeMessageBuffer } from '../../base/util/message-buffers.ts';
 import { type Frame, FrameFlag } from '../wire/frame.ts';
 
 /**
@@ -109,7 +110,7 @@ export class MessageAssembler {
   #beginMessage(firstBytes: number): void {
     this.isPartial = true;
     const expectedBytes = Math.min(this.#sizeHint(), this.#maxMessageBytes);
-    if (expectedBytes > firstBytes) this.#useCopyBuffer(Buffer.allocUnsafeSlow(expectedBytes));
+    if (expectedBytes > firstBytes) this.#useCopyBuffer(takeMessageBuffer(expectedBytes));
   }
 
   #storeFragment(frame: Frame, start: number): void {
@@ -199,7 +200,7 @@ export class MessageAssembler {
  * shared buffer pool of Node.js, whose memory the application could not transfer to a thread.
  */
 function joinFragments(fragments: readonly Buffer[], total: number): Buffer {
-  const joinedBuffer = Buffer.allocUnsafeSlow(total);
+  const joinedBuffer = takeMessageBuffer(total);
   let writeOffset = 0;
   for (const fragment of fragments) writeOffset += fragment.copy(joinedBuffer, writeOffset);
   // A fragment is empty if the application has detached its buffer. Zero the resulting gap, so that

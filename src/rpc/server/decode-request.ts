@@ -1,6 +1,5 @@
 import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import { type ByteReader, UnknownValueError } from '../../base/util/byte-reader.ts';
-import { forApplication } from '../streams/shared-memory.ts';
 import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { malformedText } from '../wire/payloads.ts';
@@ -17,7 +16,7 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
   const { bytes, position, end } = reader;
   Error.stackTraceLimit = 0;
   try {
-    const request: unknown = method.request.decode(forApplication(reader));
+    const request: unknown = method.request.decode(reader);
     return request instanceof Promise ? checkedRequest(method, request) : request;
   } catch (error) {
     const unknownValueText =

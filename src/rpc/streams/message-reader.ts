@@ -6,7 +6,6 @@ import type { CallEnvironment } from '../engine/call-settings.ts';
 import type { InboundMessages, InboundReader } from '../engine/inbound.ts';
 import type { Codec } from '../wire/method.ts';
 import { DONE, type Pulled, PullIterator } from './iteration.ts';
-import { forApplication } from './shared-memory.ts';
 
 /** The callbacks through which a `MessageReader` reports to its call. */
 export interface MessageReaderEvents {
@@ -210,7 +209,7 @@ type DecodedResult<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
  * The reader that all streams share for decoding. Sharing is safe because decoding is synchronous,
  * and it means that an idle stream keeps no receive buffer in memory.
  */
-const sharedReader = forApplication(new ByteReader(Buffer.alloc(0)));
+const sharedReader = new ByteReader(Buffer.alloc(0));
 
 /**
  * Implements `itemTimeoutMs`: detects that the reader of a stream has waited too long for one item.

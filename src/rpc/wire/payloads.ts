@@ -60,7 +60,7 @@ export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorP
     retryable: (errorFlags & RETRYABLE_FLAG) !== 0,
     metadata,
     retryAfterMs,
-    details: (errorFlags & HAS_DETAILS_FLAG) !== 0 ? Buffer.from(new Uint8Array(reader.readRest()).buffer) : undefined,
+    details: (errorFlags & HAS_DETAILS_FLAG) !== 0 ? reader.readRest() : undefined,
   };
 }
 

@@ -47,12 +47,9 @@ export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = '
   writeValue(writer, value, new MessageState(kinds));
 }
 
-/**
- * Decodes a value that {@link writeAny} wrote. If `mapBytes` is given, each decoded `Uint8Array` is
- * replaced by that function's result.
- */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: BytesMapper): unknown {
-  return readValue(reader, new MessageState(kinds, mapBytes));
+/** Decodes a value that {@link writeAny} wrote. */
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all'): unknown {
+  return readValue(reader, new MessageState(kinds));
 }
 
 /**
@@ -63,15 +60,13 @@ export class AnyCodec {
   readonly #keyCache = new KeyListCache(writeKeys, (reader) => decodeKeys(reader, 'all'));
 
   write(writer: ByteWriter, value: unknown): void {
-    writeValue(writer, value, new MessageState('all', undefined, this.#keyCache));
+    writeValue(writer, value, new MessageState('all', this.#keyCache));
   }
 
-  read(reader: ByteReader, mapBytes?: BytesMapper): unknown {
-    return readValue(reader, new MessageState('all', mapBytes, this.#keyCache));
+  read(reader: ByteReader): unknown {
+    return readValue(reader, new MessageState('all', this.#keyCache));
   }
 }
-
-type BytesMapper = (bytes: Uint8Array) => Uint8Array;
 
 /**
  * The state of encoding or decoding one message. It holds the recently used key lists, which the
@@ -79,7 +74,6 @@ type BytesMapper = (bytes: Uint8Array) => Uint8Array;
  */
 class MessageState {
   readonly kinds: AnyKinds;
-  readonly mapBytes: BytesMapper | undefined;
   readonly keyCache: KeyListCache | undefined;
   depth = 0;
   /** The number of key lists that the message has contained so far. */
@@ -98,10 +92,9 @@ class MessageState {
   /** The number of key lists that were added since `#ObjectFactory` was created. */
   #listsSinceFactory = 0;
 
-  constructor(kinds: AnyKinds, mapBytes?: BytesMapper, keyCache?: KeyListCache) {
+  constructor(kinds: AnyKinds, keyCache?: KeyListCache) {
     this.keyCache = keyCache;
     this.kinds = kinds;
-    this.mapBytes = mapBytes;
   }
 
   /**
@@ -295,7 +288,7 @@ function readObject(reader: ByteReader, kind: number, state: MessageState): unkn
     case RECORD_KIND:
       return readRecord(reader, readKeys(reader, state), state);
     case BYTES_KIND:
-      return state.mapBytes ? state.mapBytes(readBytes(reader)) : readBytes(reader);
+      return readBytes(reader);
     case DATE_KIND:
       return readDate(reader);
     case SET_KIND:

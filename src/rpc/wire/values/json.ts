@@ -50,7 +50,7 @@ export function jsonCodec<T>(
     decode(reader: ByteReader): T {
       if (reader.remaining > maxBytes)
         throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
-      const bytes = reader.readRest();
+      const bytes = reader.readRawView(reader.remaining);
       expectWithinLimits(bytes, limits);
       const jsonText = bytes.toString();
       try {

@@ -1,4 +1,9 @@
-import { type ByteReader, MalformedBytesError, UnknownValueError } from '../../../base/util/byte-reader.ts';
+import {
+  type ByteReader,
+  copyOfInput,
+  MalformedBytesError,
+  UnknownValueError,
+} from '../../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 import type { Codec } from '../method.ts';
 import { isBytes, isDate } from './built-ins.ts';
@@ -10,22 +15,13 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
   return true;
 }
 
-/**
- * Reads what {@link writeBytes} wrote. Values shorter than {@link COPY_BELOW_BYTES} are copied. A
- * longer value is returned as a view of the received memory, which is never overwritten. The view
- * saves a copy, but keeps that memory alive for as long as the view exists.
- */
+/** Reads what {@link writeBytes} wrote. The result's `buffer` holds exactly its bytes. */
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
   const start = reader.skip(length);
   reader.take(VIEW_MEMORY_BYTES);
   const { bytes } = reader;
-  if (length >= COPY_BELOW_BYTES) {
-    reader.lend(length);
-    return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
-  }
-  if (length > LOOP_UP_TO_BYTES)
-    return reader.isSharing ? copyToSlab(reader, start, length) : new Uint8Array(bytes.subarray(start, start + length));
+  if (length > LOOP_UP_TO_BYTES) return copyOfInput(reader, start, length);
   const view = reader.viewIfOften();
   return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
 }
@@ -68,44 +64,14 @@ function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
   return bytesCopy;
 }
 
-/**
- * Copies a short byte array into a buffer (the slab) that many decoded values share. Allocating a
- * separate buffer for each value would cost several times as much as the copy.
- */
-function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Array {
-  // This also replaces a slab that the application has detached by transferring it, because its
-  // length is then 0.
-  if (slabUsedBytes + length > slab.length) {
-    slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
-    slabUsedBytes = 0;
-    isSlabProtected = false;
-  }
-  if (!isSlabProtected) isSlabProtected = reader.protect?.(slab, length) ?? false;
-  reader.bytes.copy(slab, slabUsedBytes, start, start + length);
-  const bytesCopy = new Uint8Array(slab.buffer, slabUsedBytes, length);
-  slabUsedBytes += length;
-  return bytesCopy;
-}
-
 /** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
 const VIEW_MEMORY_BYTES = 200;
-
-/**
- * Decoded byte arrays below this size are copied. A view would keep a whole chunk of input in
- * memory, which costs more than a small copy.
- */
-export const COPY_BELOW_BYTES = 1024;
 
 /**
  * Byte arrays up to this size are copied with a JavaScript loop. V8 stores such small arrays in its
  * own heap, and the loop is faster than the native copy (measured on Node 20 and 26).
  */
 const LOOP_UP_TO_BYTES = 64;
-
-const SLAB_BYTES = 8_192;
-let slab: Buffer = Buffer.alloc(0);
-let slabUsedBytes = 0;
-let isSlabProtected = false;
 
 /** Writes one of `values` as its index. Returns `false` when the value is none of them. */
 export function writeLiteral(writer: ByteWriter, values: readonly LiteralValue[], value: unknown): boolean {
