@@ -204,7 +204,7 @@ class Utility {
       name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
     if (unknownKey !== undefined)
       this.#refuse(`property '${unknownKey}' does not exist on type '${source.name}'`, 'check the spelling');
-    if (name === 'Omit' && objects[0]?.rest !== undefined) this.#warnOfIndexSignature(source, keys);
+    if (name === 'Omit' && objects[0]?.rest !== undefined) this.#refuseIndexSignature(source, keys);
     const changeField =
       name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
     const changedObjects = objects.map(
@@ -213,15 +213,11 @@ class Utility {
     return bodyOfObjects(this.#lowering, changedObjects, { ...this.#typeLocation, shape });
   }
 
-  #warnOfIndexSignature(source: Shape, keys: readonly string[]): void {
+  #refuseIndexSignature(source: Shape, keys: readonly string[]): void {
     const { file } = this.#typeLocation.place.scope;
     if (file.isInstalled) return;
     const message = `'Omit' does not keep ${keys.map(literalText).join(', ')} from being sent, because '${source.name}' has an index signature`;
-    this.#lowering.diagnostics.warn(
-      rangeOf(file, this.#typeLocation.node),
-      message,
-      'name the properties to send with Pick',
-    );
+    this.#refuse(message, 'name the properties to send with Pick, or write the type out');
   }
 
   #refuse(message: string, hint: string): undefined {

@@ -113,13 +113,13 @@ export function definitionIn(root: unknown, pointer: string): unknown {
  * Returns the JSON Schema of a schema, or undefined if its library cannot provide one. See
  * https://standardschema.dev/json-schema
  */
-export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output'): unknown {
+export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output', libraryOptions?: object): unknown {
   const { jsonSchema, vendor = '' } = schema['~standard'] as {
     readonly vendor?: string;
     readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>>;
   };
   try {
-    return jsonSchema?.[side]?.({ target: 'draft-2020-12', libraryOptions: LIBRARY_OPTIONS[vendor] });
+    return jsonSchema?.[side]?.({ target: 'draft-2020-12', libraryOptions: libraryOptions ?? LIBRARY_OPTIONS[vendor] });
   } catch {
     return undefined;
   }
