@@ -1,7 +1,7 @@
 import { relative } from 'node:path';
 import { Command, Option } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import { type CheckBreakingResult, checkBreaking } from '../../codegen/api/check-breaking.ts';
+import { type CheckBreakingResult, checkBreaking, unaccepted } from '../../codegen/api/check-breaking.ts';
 import { loadConfig } from '../../codegen/api/config-file.ts';
 import {
   DEFAULT_OUTPUT,
@@ -55,6 +55,7 @@ interface GenerateFlags {
   readonly config?: string;
   /** The git revision to compare with, or `true` to compare with the lock files. */
   readonly checkBreaking?: string | true;
+  readonly accept?: readonly string[];
   readonly watch?: true;
   readonly json?: true;
 }
@@ -99,17 +100,22 @@ export function createGenerateCommand(): Command {
         'write nothing; fail if a change since a git revision (default: since the lock files) breaks existing programs',
       ).conflicts(['watch', 'prune', 'check']),
     )
+    .option(
+      '--accept <change...>',
+      'with --check-breaking: breaking changes that are intended, as the check names them',
+    )
     .option('--prune', 'delete files that are no longer generated')
     .option('-w, --watch', 'generate again after every change, until interrupted')
     .option('--json', 'print each result as one line of JSON');
 }
 
 async function generateOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
-  const { options } = await optionsFor(flags, cwd);
+  const { accept, ...others } = flags;
+  const { options } = await optionsFor(others, cwd);
   const { checkBreaking: against } = flags;
   if (against === undefined)
     return report.generated(await generate(options), options.check === true ? 'check' : 'once');
-  return report.changes(await checkBreaking({ ...options, ...(against === true ? {} : { against }) }));
+  return report.changes(await checkBreaking({ ...options, accept, ...(against === true ? {} : { against }) }), accept);
 }
 
 async function watchAndGenerate(
@@ -181,13 +187,18 @@ class Report {
     );
   }
 
-  changes(result: CheckBreakingResult): number {
+  changes(result: CheckBreakingResult, accept: readonly string[] | undefined): number {
     const { diagnostics, changes, isBreaking } = result;
     return this.#finishReport(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
-      if (isBreaking)
-        printError(pluralize(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
+      const names = unaccepted(changes, accept);
+      if (isBreaking) {
+        printError(
+          printable(`if that is intended, add: --accept ${[...new Set(names)].map((name) => `'${name}'`).join(' ')}`),
+        );
+        printError(pluralize(names.length, 'breaking change'));
+      } else if (unaccepted(changes).length > 0) print('all breaking changes are accepted');
       else print(changes.length === 0 ? 'no changes' : 'no breaking changes');
     });
   }

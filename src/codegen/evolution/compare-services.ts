@@ -107,17 +107,40 @@ class SharedChanges {
   }
 
   changes(): ServiceChange[] {
-    return [...this.#differencesByKey.values()].map(({ difference, methods }) => ({
-      // A partly compatible change counts as breaking, because old programs may still send a value
-      // that has been removed.
-      verdict: verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
-      service: this.#serviceName,
-      methods,
-      place: placeOf(difference),
-      type: difference.type,
-      text: describeChange(difference),
-    }));
+    const entries = [...this.#differencesByKey.values()];
+    return entries.map(({ difference, methods }) => {
+      const siblings = entries.filter((other) => other.methods.some((method) => methods.includes(method)));
+      const loss = describeLoss(
+        difference,
+        siblings.map((other) => other.difference),
+      );
+      return {
+        // A partly compatible change counts as breaking, because old programs may still send a value
+        // that has been removed.
+        verdict: loss === undefined && verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
+        service: this.#serviceName,
+        methods,
+        place: placeOf(difference),
+        type: difference.type,
+        text: loss ?? describeChange(difference),
+      };
+    });
   }
+}
+
+/** Describes the removal of an optional field, if it loses the field's values or its position. */
+function describeLoss(removal: LayoutDifference, all: readonly LayoutDifference[]): string | undefined {
+  if (removal.change !== 'optionalRemoved') return undefined;
+  const ownerOf = (difference: LayoutDifference): string => placeOf(difference).slice(0, -difference.subject.length);
+  const successor = all.find(
+    (other) =>
+      other.change === 'optionalAdded' && other.fieldType === removal.fieldType && ownerOf(other) === ownerOf(removal),
+  );
+  if (successor)
+    return `seems to be renamed to ${successor.subject}, which loses its values: keep both fields for one release, or accept this change`;
+  return removal.second === ''
+    ? 'has lost its reserved place: restore the deployed lock file, and generate again'
+    : undefined;
 }
 
 function placeOf({ type, within, path }: LayoutDifference): string {

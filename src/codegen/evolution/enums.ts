@@ -123,10 +123,10 @@ function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readon
       ? []
       : [
           {
-            verdict: 'compatible',
+            verdict: 'breaking',
             type,
             place: memberPath,
-            text: `was renamed to ${newName}, which must mean the same`,
+            text: `has lost its number to ${newName}: use a new number, or keep both names for one release`,
           },
         ];
   });

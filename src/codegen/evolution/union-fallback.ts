@@ -12,7 +12,28 @@ import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
  */
 export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
   const [firstMembers, secondMembers] = [first.map(flattenMember), second.map(flattenMember)];
-  return losesProperty(firstMembers, secondMembers) || losesProperty(secondMembers, firstMembers);
+  return (
+    losesProperty(firstMembers, secondMembers) ||
+    losesProperty(secondMembers, firstMembers) ||
+    losesRequiredProperty(firstMembers, secondMembers)
+  );
+}
+
+/** Whether the receiver takes a new member, or a new literal of a member, for a smaller member. */
+function losesRequiredProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
+  const isRequired = (member: MemberParts, path: string): boolean =>
+    path === '' || (member.get(path)?.isRequired === true && isRequired(member, member.get(path)?.parent ?? ''));
+  return sender
+    .flatMap(forEachLiteral)
+    .some((sent) => [...sent.keys()].some((path) => isRequired(sent, path) && dropsPart(receiver, sent, path)));
+}
+
+/** Returns the member, and a version of it for each literal of each of its parts. */
+function forEachLiteral(member: MemberParts): readonly MemberParts[] {
+  const narrowed = [...member].flatMap(([path, part]) =>
+    (part.literals ?? []).map((literal) => new Map(member).set(path, { ...part, literals: [literal] })),
+  );
+  return [member, ...narrowed];
 }
 
 function losesProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
