@@ -22,8 +22,8 @@ export type UnionConflict = (first: readonly TypeInTable[], second: readonly Typ
 /**
  * A structural subtype check for self-describing values. Returns whether the receiver's type
  * accepts every value of the sender's type without dropping a required property. The order of
- * properties does not matter, because these values carry their property names. Returns false if the
- * types are too large to compare.
+ * properties does not matter, because these values carry their property names. Only the generator
+ * runs this check, so its work needs no limit.
  */
 export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?: UnionConflict): boolean {
   return new SubtypeCheck(receiver.types, sender.types, conflict).accepts(receiver.type, sender.type, 0);
@@ -38,7 +38,6 @@ class SubtypeCheck {
    */
   readonly #cachedResults = new Map<string, boolean>();
   readonly #unionConflict: UnionConflict | undefined;
-  #stepCount = 0;
 
   constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes, conflict: UnionConflict | undefined) {
     this.#unionConflict = conflict;
@@ -47,7 +46,7 @@ class SubtypeCheck {
   }
 
   accepts(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
-    if (++this.#stepCount > MAX_SUBTYPE_STEPS || depth > MAX_SUBTYPE_DEPTH) return false;
+    if (depth > MAX_SUBTYPE_DEPTH) return false;
     if (receiver.kind !== 'reference' || sender.kind !== 'reference')
       return this.#acceptsResolved(receiver, sender, depth);
     const key = JSON.stringify([receiver.name, sender.name]);
@@ -60,13 +59,14 @@ class SubtypeCheck {
     const acceptedType = resolveReference(receiver, this.#receiverTypes);
     const sentType = resolveReference(sender, this.#senderTypes);
     if (acceptedType === undefined || sentType === undefined) return false;
-    const sentMembers = unionMembers(sentType);
     if (
       isDescribed(sentType) &&
       this.#unionConflict?.(allMembers(acceptedType, this.#receiverTypes), allMembers(sentType, this.#senderTypes))
     )
       return false;
-    if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
+    // Nested unions are flattened, or the costly check above would run again for each of them.
+    if (unionMembers(sentType) !== undefined)
+      return allMembers(sentType, this.#senderTypes).every(({ type }) => this.accepts(receiver, type, depth + 1));
     const acceptedMembers = unionMembers(acceptedType);
     if (acceptedMembers === undefined) return this.#acceptsNonUnion(acceptedType, sentType, depth + 1);
     const matchingMember = acceptedMembers.find((member) => this.accepts(member, sender, depth + 1));
@@ -85,16 +85,12 @@ class SubtypeCheck {
    * incompatible type. The receiver then rejects the value instead of silently losing the property.
    */
   #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
-    const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {
-      const fields = objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;
-      this.#stepCount += 1 + (fields?.size ?? 0);
-      return fields;
-    };
+    const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined =>
+      objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;
     const keptFields = fieldsOf(match);
     const requiredFields = sent.fields.filter(({ optional }) => !optional);
     return sent.fields.some((field) => {
       if (!field.optional || field.isReserved || keptFields?.has(field.name) !== false) return false;
-      if (this.#stepCount > MAX_SUBTYPE_STEPS) return true;
       const acceptsFields = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
         this.accepts(member, { ...sent, fields }, depth);
       const membersDeclaringField = members.filter(
@@ -127,7 +123,6 @@ class SubtypeCheck {
   }
 
   #acceptsObject(accepted: ObjectParts, sent: ObjectParts, depth: number): boolean {
-    this.#stepCount += accepted.fields.size + sent.fields.size;
     for (const { name, type, optional } of accepted.fields.values()) {
       const sentField = sent.fields.get(name);
       if (!optional && sentField?.optional !== false) return false;
@@ -208,9 +203,5 @@ const WIDENING_CHAINS: readonly (readonly string[])[] = [
   ['boolean', 'json'],
 ];
 
-/**
- * Limits on the work and the recursion depth, so that a layout from a peer can neither keep this
- * process busy nor overflow its stack.
- */
-const MAX_SUBTYPE_STEPS = 200_000;
+/** Keeps a very deep type from overflowing the stack. */
 const MAX_SUBTYPE_DEPTH = 500;
