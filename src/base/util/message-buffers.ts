@@ -1,21 +1,20 @@
-/**
- * The buffers in which large messages are assembled. A decoded byte array is a copy, so the buffer of
- * its message can serve the next message. Each byte is then allocated only once, which matters far
- * more than the copy, because V8 counts every allocated buffer towards its next full collection.
- */
+// A free list of the buffers in which large messages are assembled. A decoded byte array is a copy,
+// so its message's buffer can serve the next message. Each byte is then allocated only once, which
+// saves more than the copy costs, because V8 counts allocations towards its next full collection.
 import type { ByteReader } from './byte-reader.ts';
 
 const spareBuffers: ArrayBufferLike[] = [];
 let spareBytes = 0;
-/** The buffers that hold a message, and nothing else. */
+/** The buffers that hold one message and nothing else. No other buffer may be reused. */
 const MESSAGE_BUFFERS = new WeakSet<ArrayBufferLike>();
 
-/** Returns an uninitialized buffer for one message. The memory behind its end is zero. */
+/** Returns an uninitialized buffer for one message. */
 export function takeMessageBuffer(bytes: number): Buffer {
   if (bytes < MIN_REUSED_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  const index = spareBuffers.findLastIndex(({ byteLength }) => byteLength >= bytes && byteLength <= bytes * 2);
+  const index = spareBuffers.findLastIndex(({ byteLength }) => byteLength >= bytes && byteLength <= bytes * 1.125);
   const [spare] = index < 0 ? [] : spareBuffers.splice(index, 1);
   spareBytes -= spare?.byteLength ?? 0;
+  // A codec may return a view, whose `buffer` must not show the end of an earlier message.
   const buffer = spare ? Buffer.from(spare).fill(0, bytes).subarray(0, bytes) : Buffer.allocUnsafeSlow(bytes);
   MESSAGE_BUFFERS.add(buffer.buffer);
   return buffer;
@@ -34,7 +33,7 @@ export function reuseInput({ bytes, copiedBytes, hasLentView }: ByteReader): voi
     spareBytes -= (spareBuffers.shift() as ArrayBufferLike).byteLength;
 }
 
-/** A smaller message fits into one frame. */
+/** A smaller message fits into one frame, and needs no assembly. */
 const MIN_REUSED_BYTES = 16_384;
 const MAX_SPARE_BYTES = 8_388_608;
 const MAX_SPARE_BUFFERS = 32;

@@ -68,7 +68,12 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** Calls of this client that have not ended: in flight, or waiting for a connection or a slot. */
   get inFlight(): number {
-    return this.#waitingCalls.size + this.#slotWaiterCount + this.#connection.inFlight;
+    return this.waitingCount + this.#connection.inFlight;
+  }
+
+  /** Calls of this client that wait for a connection or a slot. */
+  get waitingCount(): number {
+    return this.#waitingCalls.size + this.#slotWaiterCount;
   }
 
   /**

@@ -8,7 +8,7 @@ import { WindowGrowth } from './window-growth.ts';
 
 /** The reader of a stream of messages. */
 export interface InboundReader {
-  /** Delivers the message that the reader was waiting for. The bytes stay valid afterwards. */
+  /** Delivers the message that the reader was waiting for. The reader then owns the bytes. */
   onMessage(bytes: Buffer, start: number, end: number): void;
   /** The stream ended, with an error or without, while the reader was waiting. */
   onFinished(error: RpcError | undefined): void;
@@ -435,8 +435,7 @@ function isMostlyRead({ bytes, bounds, readIndex }: MessageSegment): boolean {
 /**
  * Returns whether a segment is a single large message whose buffer is no larger than the
  * flow-control credit that the message has used. Copying such a message would free no memory. A
- * message that was reassembled from several frames is of this kind, so it keeps a buffer of its
- * own, which the application can transfer to a thread.
+ * message that was reassembled from several frames is of this kind, so it keeps its buffer.
  */
 function fillsItsBuffer({ bytes, bounds }: MessageSegment): boolean {
   const messageBytes = (bounds[1] as number) - (bounds[0] as number);

@@ -195,10 +195,7 @@ export class MessageAssembler {
   }
 }
 
-/**
- * Concatenates fragments into a new buffer. Unlike `Buffer.concat`, this never allocates from the
- * shared buffer pool of Node.js, whose memory the application could not transfer to a thread.
- */
+/** Concatenates fragments into a buffer that holds no other message. */
 function joinFragments(fragments: readonly Buffer[], total: number): Buffer {
   const joinedBuffer = takeMessageBuffer(total);
   let writeOffset = 0;

@@ -14,6 +14,7 @@ type StreamState = 'open' | 'closed' | 'idle' | 'lossy';
 
 const STATES = new WeakMap<object, StreamState>();
 
+/** Returns whether a call has read or closed `stream`. */
 export function isUsed(stream: object): boolean {
   return STATES.has(stream);
 }
@@ -24,6 +25,7 @@ export function claim(stream: object): void {
   STATES.set(stream, 'open');
 }
 
+/** Records that a call has closed `stream` without reading it. */
 export function markUsed(stream: object): void {
   STATES.set(stream, 'open');
 }
@@ -45,6 +47,7 @@ export function goOn<T>(stream: object, iterator: AsyncIterator<T>): AsyncIterat
   return {
     async next() {
       const isFirstAgain = ++reads === 1 && earlier !== undefined;
+      // A queue that has ended answers at once. One that is still open makes this read wait.
       if (isFirstAgain) queueMicrotask(() => process.nextTick(() => (hasWaited = true)));
       isReading = true;
       const result = await iterator.next();
@@ -67,6 +70,6 @@ export function goOn<T>(stream: object, iterator: AsyncIterator<T>): AsyncIterat
 function usedStreamError(): RpcError {
   return new RpcError(
     'INVALID_ARGUMENT',
-    'The stream of requests was already used by a call, so items may be missing: pass a new stream, or a function that opens a new one each time',
+    'The stream of requests was already used by a call, so items may be missing: pass each call a new stream, an array, or a function that opens a new stream each time',
   );
 }

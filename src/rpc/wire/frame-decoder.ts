@@ -338,9 +338,8 @@ export class FrameDecoder {
   }
 
   /**
-   * Stops the decoder because the application has detached the buffer of a chunk, for example by
-   * transferring it to another thread. Some versions of Node.js allow that even for memory that is
-   * marked as untransferable. The rest of the chunk is lost, so the next frame cannot be found.
+   * Stops the decoder because the application has detached the buffer of a chunk, by transferring a
+   * view that a codec has returned. The rest of the chunk is lost, so the next frame cannot be found.
    */
   #failDetached(): string {
     this.stop();
