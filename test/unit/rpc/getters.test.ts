@@ -1,12 +1,22 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { Client, defineService, Server } from '../../../src/index.ts';
+import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 describe('a getter that runs while its message is encoded', () => {
-  it('cannot begin a call on the same connection', async () => {
-    const { network, client, send } = await started();
+  it('can make a call of its own, if it belongs to a request', async () => {
+    const { network, client, names, send } = await started();
+    let inner: Promise<string> | undefined;
+    const name = await send(() => {
+      inner ??= names.client(client).echo({ name: 'Grace' });
+    });
+    assert.equal(name, 'Ada');
+    assert.equal(await network.run(inner), 'Grace');
+  });
+
+  it('cannot begin a call on the same connection, if it belongs to an item of a stream', async () => {
+    const { network, client, sendItem: send } = await started();
     let inner: Promise<void> | undefined;
     const name = await send(() => {
       inner ??= assert.rejects(client.callRaw('T.wait', Buffer.from('secret')), {
@@ -19,7 +29,7 @@ describe('a getter that runs while its message is encoded', () => {
   });
 
   it('can cancel another call', async () => {
-    const { network, server, client, send } = await started();
+    const { network, server, client, sendItem: send } = await started();
     const controller = new AbortController();
     const other = assert.rejects(client.callRaw('T.wait', Buffer.alloc(0), { signal: controller.signal }), {
       code: 'CANCELLED',
@@ -33,20 +43,25 @@ describe('a getter that runs while its message is encoded', () => {
 
 async function started() {
   const network = new TestNetwork();
-  const names = defineService('Names', { echo: { input: z.object({ name: z.string() }), output: z.string() } });
+  const person = z.object({ name: z.string() });
+  const names = defineService('Names', {
+    echo: { input: person, output: z.string() },
+    first: { input: stream(person), output: z.string() },
+  });
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
-  server.register(names.implement({ echo: ({ name }) => name }));
+  server.register(
+    names.implement({ echo: ({ name }) => name, first: async (people) => (await people.next()).value.name }),
+  );
   server.registerRaw('T.wait', () => new Promise(() => undefined));
   await network.run(server.listen('server:1'));
   const client = await network.run(Client.connect('server:1', { runtime: network.host('client') }));
-  const send = (onRead: () => void): Promise<unknown> => {
-    const request = {
-      get name() {
-        onRead();
-        return 'Ada';
-      },
-    };
-    return network.run(client.unary(names.methods.echo, request));
-  };
-  return { network, server, client, send };
+  const adaWith = (onRead: () => void) => ({
+    get name() {
+      onRead();
+      return 'Ada';
+    },
+  });
+  const send = (onRead: () => void) => network.run(client.unary(names.methods.echo, adaWith(onRead)));
+  const sendItem = (onRead: () => void) => network.run(client.unary(names.methods.first, [adaWith(onRead)]));
+  return { network, server, client, names, send, sendItem };
 }

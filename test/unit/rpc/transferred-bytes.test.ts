@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { Client, type Interceptor, RpcError, Server } from '../../../src/index.ts';
 import { InboundQueue } from '../../../src/rpc/engine/inbound.ts';
 import { FrameType } from '../../../src/rpc/wire/frame.ts';
@@ -9,7 +8,6 @@ import { bytesCodec, type Codec, rawMethod } from '../../../src/rpc/wire/method.
 import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { frameOf } from '../../support/call-pair.ts';
-import { encode } from '../../support/codec-checks.ts';
 
 const typed: Codec<Uint8Array> = { encode: (value, writer) => void writeBytes(writer, value), decode: readBytes };
 const passOn: Interceptor = (next) => async (call) => next(call);
@@ -19,14 +17,16 @@ describe('received bytes that the application transfers', () => {
     ['short values', typed, 100, []],
     ['short values behind an interceptor', typed, 100, [passOn]],
     ['longer values', typed, 3_000, []],
+    ['large values behind an interceptor', typed, 70_001, [passOn]],
     ['raw messages', bytesCodec, 100, []],
+    ['short raw messages', bytesCodec, 5, []],
+    ['large raw messages', bytesCodec, 70_001, []],
   ] as const) {
-    it(`leave other messages intact, at server and client: ${what}`, async () => {
+    it(`have a buffer of exactly their own bytes, at server and client: ${what}`, async () => {
       const { network, server, client } = await start(interceptors);
       const seen: Uint8Array[] = [];
       const take = (bytes: Uint8Array): Uint8Array => {
-        seen.push(bytes);
-        transfer(bytes);
+        seen.push(Buffer.from(transfer(bytes).buffer));
         return Buffer.alloc(size, 7);
       };
       const unary = { ...rawMethod('T.take'), request: codec, response: codec };
@@ -45,10 +45,7 @@ describe('received bytes that the application transfers', () => {
         for await (const item of client.stream(stream, requests)) take(item);
       };
       await network.run(readAll());
-      assert.deepEqual(
-        seen.map((bytes) => bytes.length),
-        Array(12).fill(size),
-      );
+      assert.deepEqual(seen, Array(12).fill(Buffer.alloc(size, 7)));
     });
   }
 
@@ -86,16 +83,22 @@ describe('received bytes that the application transfers', () => {
   });
 });
 
-describe('shared memory that is detached all the same', () => {
-  it('is not used for later values', () => {
-    const read = (): Uint8Array => readBytes(new ByteReader(encode(typed, Buffer.alloc(100, 7))));
-    // A new slab, which no server has marked.
-    let first = read();
-    while (first.byteOffset > 0) first = read();
-    transfer(first);
-    assert.deepEqual([first.length, read().length], [0, 100]);
+describe('the buffer of a large message', () => {
+  it('is not reused while a decoded value is a view of it', async () => {
+    const { network, server, client } = await start();
+    const kept: Uint8Array[] = [];
+    const request = {
+      encode: (value, writer) => writeBytes(writer, value) && writeBytes(writer, value.subarray(0, 10)),
+      decode: (reader) => readBytes(reader) && reader.readBytesView(),
+    };
+    const method = { ...rawMethod('T.keep'), request };
+    server.registerMethod({ kind: 'unary', method, handle: (view) => Buffer.of(kept.push(view)) });
+    for (const fill of [1, 2, 3]) await network.run(client.unary(method, Buffer.alloc(70_000, fill)));
+    assert.deepEqual(kept, [Buffer.alloc(10, 1), Buffer.alloc(10, 2), Buffer.alloc(10, 3)]);
   });
+});
 
+describe('input that is detached through a view of a codec', () => {
   for (const isPaused of [false, true]) {
     it(`ends the connection if frames in it ${isPaused ? 'waited' : 'were still to be read'}`, () => {
       const ping = frameOf([FrameType.PING, 0, 0], Buffer.alloc(8));
@@ -142,14 +145,8 @@ describe('bytes that were transferred before they are sent', () => {
   });
 });
 
-/** Returns the moved bytes. Where that is forbidden, Node.js 20 copies them, and later versions throw. */
-function transfer(bytes: Uint8Array): Uint8Array | undefined {
-  try {
-    return structuredClone(bytes, { transfer: [bytes.buffer as ArrayBuffer] });
-  } catch (error) {
-    assert.equal((error as Error).name, 'DataCloneError');
-    return undefined;
-  }
+function transfer(bytes: Uint8Array): Uint8Array {
+  return structuredClone(bytes, { transfer: [bytes.buffer as ArrayBuffer] });
 }
 
 async function start(interceptors: readonly Interceptor[] = []) {

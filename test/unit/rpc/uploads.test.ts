@@ -194,7 +194,7 @@ describe('an upload whose worker crashes', () => {
     const same = film();
     await assert.rejects(network.run(caller.store({}, () => same)), {
       code: 'INVALID_ARGUMENT',
-      message: /same stream twice/u,
+      message: /already used.*a new stream each time/u,
     });
   });
 });
@@ -268,7 +268,7 @@ describe('a stream of requests that no server took', () => {
     assert.equal(await network.run(files.client(intercept(client, [retry])).store({}, film())), 'film.mp3');
     const closed = film();
     await assert.rejects(caller.store({}, closed, { timeoutMs: -1 }));
-    await assert.rejects(network.run(caller.store({}, closed)), { message: /closed when an earlier call/u });
+    await assert.rejects(network.run(caller.store({}, closed)), { message: /already used/u });
   });
 
   it('fails its call if it cannot be opened', async () => {

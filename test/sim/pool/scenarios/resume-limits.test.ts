@@ -40,7 +40,7 @@ for (const caller of ['pool', 'client'] as const) {
       const job = channels[caller].stream(JOB, () => ({ [Symbol.iterator]: () => iterator }), {
         resume: (rows) => rows,
       });
-      await assert.rejects(network.run(countItems(job)), { code: 'INVALID_ARGUMENT', message: /same stream twice/u });
+      await assert.rejects(network.run(countItems(job)), { code: 'INVALID_ARGUMENT', message: /already used/u });
       assert.deepEqual(uploads, ['123']);
     });
 

@@ -29,7 +29,7 @@ describe('a stream of requests that a worker refuses', () => {
       const channel = new ClusterClient(client.registry, { connection: { interceptors: [peek] } }).channel();
       const call =
         kind === CHAT.kind ? channel.stream(CHAT, PARTS.values()).next() : channel.unary(UPLOAD, PARTS.values());
-      await assert.rejects(network.run<unknown>(call), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
+      await assert.rejects(network.run<unknown>(call), { code: 'INVALID_ARGUMENT', message: /already used/u });
       assert.deepEqual(stored, []);
     });
 

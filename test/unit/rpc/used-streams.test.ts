@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { Readable } from 'node:stream';
+import { createInterface } from 'node:readline';
+import { PassThrough, Readable } from 'node:stream';
 import { describe, it } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { z } from 'zod';
@@ -104,7 +105,7 @@ async function start(via, { outer = [], inner = [] } = {}) {
       : createPool({ seeds: ['worker:4001'], runtime, connection: { interceptors: inner } }).workers.channel();
   const client = Store.client(outer.length > 0 ? intercept(channel, outer) : channel);
   const codeOf = (error) =>
-    /closed when an earlier call.*pass a new stream/u.test(error.message) ? REFUSED : error.code;
+    /already used by a call.*pass each call a new stream/u.test(error.message) ? REFUSED : error.code;
   const send = (method, source, options) => network.run(CALLS[method](client, source, options).catch(codeOf));
   return { network, worker, client, send };
 }
@@ -166,30 +167,16 @@ for (const via of ['a client', 'a pool'])
             }
         });
 
-      it(`is sent again by an ${place} interceptor if it is really empty`, async () => {
-        const { worker, send } = await start(via, { [place]: [retrying] });
-        worker.failures = 1;
-        assert.equal(await send('put', generate(0)), 0);
-      });
-
       for (const interceptors of [[], [wrapping]])
-        it(`is empty after a successful call, with ${interceptors.length} ${place} interceptors`, async () => {
+        it(`is refused after a successful call, with ${interceptors.length} ${place} interceptors`, async () => {
           const { send } = await start(via, { [place]: interceptors });
           for (const method of Object.keys(CALLS)) {
             const source = generate(5);
             const counts = [await send(method, source), await send(method, source), await send(method, source)];
-            assert.deepEqual(counts, [5, 0, 0], method);
+            assert.deepEqual(counts, [5, REFUSED, REFUSED], method);
           }
         });
     }
-
-    it('is empty after a call that an interceptor has completed from its own copy', async () => {
-      const fromCopy = (next) => (call) => next(call).catch(() => next({ ...call, request: ['row'] }));
-      const { worker, send } = await start(via, { outer: [fromCopy] });
-      const source = generate(1);
-      worker.failures = 1;
-      assert.deepEqual([await send('put', source), await send('put', source)], [1, 0]);
-    });
 
     it('may be replaced with an empty stream by an interceptor that tries again with the missing rows', async () => {
       const sendRest = (next) => (call) => next(call).catch(() => next({ ...call, request: generate(0) }));
@@ -218,14 +205,30 @@ for (const via of ['a client', 'a pool'])
       assert.equal(await send('sum', source), REFUSED);
     });
 
-    it('may be empty after a failed call that has neither read nor closed it', async () => {
-      const { send } = await start(via);
+    it('is refused if a failed call has left items in it, which would pass for the whole stream', async () => {
+      const { worker, send } = await start(via);
       for (const method of Object.keys(CALLS)) {
-        const feed = feedOf(1);
-        assert.equal(await send(method, feed), 1);
-        assert.equal(await send(method, feed, { signal: AbortSignal.abort() }), 'CANCELLED');
-        assert.equal(await send(method, feed), 0, method);
+        const source = Array(100_000).fill('row').values();
+        Object.assign(worker, { failures: 1, readsRows: 10 });
+        assert.deepEqual([await send(method, source), await send(method, source)], ['FAILED_PRECONDITION', REFUSED]);
       }
+    });
+
+    it('goes to the first of two calls at once', async () => {
+      const { network, client } = await start(via);
+      for (const [kind, open] of Object.entries(SOURCES)) {
+        const source = open();
+        const calls = [1, 2].map(() => client.put(source).catch(({ code }) => code));
+        assert.deepEqual(await network.run(Promise.all(calls)), [5, 'INVALID_ARGUMENT'], kind);
+      }
+    });
+
+    it('loses none of the lines that readline emits while its call waits', async () => {
+      const { send } = await start(via);
+      const input = new PassThrough();
+      const count = send('put', createInterface({ input }));
+      input.end('a\nb\nc\n');
+      assert.equal(await count, 3);
     });
 
     it('is refused although tracing counts its rows', async () => {
@@ -241,14 +244,16 @@ for (const via of ['a client', 'a pool'])
       }
     });
 
-    it('goes on after a failed call if it has items left, and may then be empty', async () => {
+    it('goes on after a failed call if it is an outbox with new rows', async () => {
       const { worker, send } = await start(via);
       for (const method of Object.keys(CALLS)) {
+        const outbox = createOutbox();
         const feed = feedOf(5);
+        outbox.next = async () => feed.next();
         worker.failures = 1;
-        assert.equal(await send(method, feed), 'FAILED_PRECONDITION');
+        assert.equal(await send(method, outbox), 'FAILED_PRECONDITION');
         feed.left = 3;
-        assert.deepEqual([await send(method, feed), await send(method, feed)], [3, 0], method);
+        assert.deepEqual([await send(method, outbox), await send(method, outbox)], [3, REFUSED], method);
       }
     });
 
