@@ -204,20 +204,18 @@ class Utility {
       name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
     if (unknownKey !== undefined)
       this.#refuse(`property '${unknownKey}' does not exist on type '${source.name}'`, 'check the spelling');
-    if (name === 'Omit' && objects[0]?.rest !== undefined) this.#refuseIndexSignature(source, keys);
+    // The user cannot change the types of an installed package.
+    if (name === 'Omit' && objects[0]?.rest !== undefined && !this.#typeLocation.place.scope.file.isInstalled)
+      this.#refuse(
+        `'Omit' does not keep ${keys.map(literalText).join(', ')} from being sent, because '${source.name}' has an index signature`,
+        'name the properties to send with Pick, or write the type out',
+      );
     const changeField =
       name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
     const changedObjects = objects.map(
       ({ fields, rest }): ObjectType => ({ fields: fields.map(changeField), rest: name === 'Pick' ? undefined : rest }),
     );
     return bodyOfObjects(this.#lowering, changedObjects, { ...this.#typeLocation, shape });
-  }
-
-  #refuseIndexSignature(source: Shape, keys: readonly string[]): void {
-    const { file } = this.#typeLocation.place.scope;
-    if (file.isInstalled) return;
-    const message = `'Omit' does not keep ${keys.map(literalText).join(', ')} from being sent, because '${source.name}' has an index signature`;
-    this.#refuse(message, 'name the properties to send with Pick, or write the type out');
   }
 
   #refuse(message: string, hint: string): undefined {

@@ -145,12 +145,11 @@ describe('a union with a member that has fewer properties', async () => {
     assert.deepEqual(send(next, { type: 'a', name: 5 }, old), { type: 'a' });
   });
 
-  it('warns if Omit cannot leave a property out', () => {
+  it('refuses an Omit that cannot leave a property out', () => {
     const definition = `import type { Service } from 'rpcnet';\n${returning("Omit<{ password: string; [key: string]: string }, 'password'>")}`;
-    assert.match(
-      generateFromText({ 'test.rpc.ts': definition }).warnings[0].message,
-      /does not keep 'password' from being sent/u,
-    );
+    const [{ message, hint }] = generateFromText({ 'test.rpc.ts': definition }).diagnostics;
+    assert.match(message, /does not keep 'password' from being sent/u);
+    assert.match(hint, /with Pick/u);
   });
 });
 
