@@ -1,14 +1,11 @@
 import { isSentAsText } from './dynamic/json-scalars.ts';
 import type { MethodLayout } from './method.ts';
-import type { StandardSchema } from './standard-schema.ts';
 import { type LayoutField, type LayoutLiteral, type LayoutType, layoutText } from './type-layout/layout.ts';
 
-/** The schemas of a method. */
-export interface MethodSchemas {
-  readonly request: StandardSchema | undefined;
-  readonly response: StandardSchema | undefined;
-  readonly error: StandardSchema | undefined;
-}
+/** A Standard Schema, of which only the descriptive parts are read. */
+export type DescribedSchema = { readonly '~standard': object };
+
+type MethodSchemas = Readonly<Record<'request' | 'response' | 'error', DescribedSchema | undefined>>;
 
 /**
  * Derives a layout from the schemas of a `defineService` method, for example
@@ -111,9 +108,9 @@ export function definitionIn(root: unknown, pointer: string): unknown {
 
 /**
  * Returns the JSON Schema of a schema, or undefined if its library cannot provide one. See
- * https://standardschema.dev/json-schema
+ * https://standardschema.dev/json-schema. `libraryOptions` replaces the options for layouts.
  */
-export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output', libraryOptions?: object): unknown {
+export function toJsonSchema(schema: DescribedSchema, side: 'input' | 'output', libraryOptions?: object): unknown {
   const { jsonSchema, vendor = '' } = schema['~standard'] as {
     readonly vendor?: string;
     readonly jsonSchema?: Readonly<Record<string, (options: object) => unknown>>;

@@ -1,0 +1,33 @@
+// Maps the parts of a list or an object, and copies it only if a part changes (copy-on-write).
+import { setEntry } from './containers.ts';
+
+/** Called with the name of each property that is left out of a value. */
+export type OnRemoved = (property: string) => void;
+
+/** The result with which the callback of {@link mapProperties} leaves a property out. */
+export const REMOVED: unique symbol = Symbol('removed');
+
+/** Maps the items of a list. Returns the list itself if no item changes. */
+export function mapItems(items: readonly unknown[], map: (item: unknown, index: number) => unknown): unknown {
+  const mapped = items.map(map);
+  return mapped.every((item, index) => Object.is(item, items[index])) ? items : mapped;
+}
+
+/** Maps the properties of an object. Returns the object itself if no property changes. */
+export function mapProperties(
+  record: Readonly<Record<string, unknown>>,
+  map: (item: unknown, key: string) => unknown,
+  onRemoved?: OnRemoved,
+): unknown {
+  const keys = Object.keys(record);
+  let copy: Record<string, unknown> | undefined;
+  for (const key of keys) {
+    const item = record[key];
+    const mapped = map(item, key);
+    if (copy === undefined && Object.is(mapped, item)) continue;
+    copy ??= Object.fromEntries(keys.slice(0, keys.indexOf(key)).map((earlier) => [earlier, record[earlier]]));
+    if (mapped === REMOVED) onRemoved?.(key);
+    else setEntry(copy, key, mapped);
+  }
+  return copy ?? record;
+}
