@@ -2,6 +2,30 @@ import { A, type EvolutionCase, refused, withError, withMethods } from './evolut
 
 /** Changes after which old and new programs refuse each other. */
 export const BREAKING_CASES: readonly EvolutionCase[] = [
+  {
+    row: 'renamed optional field',
+    what: 'a renamed optional field',
+    check: 'breaking',
+    says: /A\.note seems to be renamed to remark/u,
+    before: A('id: string; note?: string'),
+    after: A('id: string; remark?: string'),
+    oldToNew: [
+      {
+        request: { p: { id: 'a', note: 'n' } },
+        received: { p: { id: 'a' } },
+        answer: { id: 'b', remark: 'r' },
+        got: { id: 'b' },
+      },
+    ],
+    newToOld: [
+      {
+        request: { p: { id: 'a', remark: 'r' } },
+        received: { p: { id: 'a' } },
+        answer: { id: 'b', note: 'n' },
+        got: { id: 'b' },
+      },
+    ],
+  },
   breaking('new required field', 'a new required field', {
     before: A('id: string'),
     after: A('id: string; count: number'),

@@ -121,29 +121,6 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     newToOld: [{ request: { p: { id: 'a', count: 1, two: true } }, answer: { id: 'b', count: 2, one: 'o' } }],
   },
   {
-    row: 'renamed optional field',
-    what: 'a renamed optional field',
-    check: 'compatible',
-    before: A('id: string; note?: string'),
-    after: A('id: string; remark?: string'),
-    oldToNew: [
-      {
-        request: { p: { id: 'a', note: 'n' } },
-        received: { p: { id: 'a' } },
-        answer: { id: 'b', remark: 'r' },
-        got: { id: 'b' },
-      },
-    ],
-    newToOld: [
-      {
-        request: { p: { id: 'a', remark: 'r' } },
-        received: { p: { id: 'a' } },
-        answer: { id: 'b', note: 'n' },
-        got: { id: 'b' },
-      },
-    ],
-  },
-  {
     row: 'renamed type',
     what: 'a renamed type',
     check: 'none',

@@ -1,7 +1,7 @@
 import { relative } from 'node:path';
 import { Command, Option } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import { type CheckBreakingResult, checkBreaking, unaccepted } from '../../codegen/api/check-breaking.ts';
+import { type CheckBreakingResult, checkBreaking } from '../../codegen/api/check-breaking.ts';
 import { loadConfig } from '../../codegen/api/config-file.ts';
 import {
   DEFAULT_OUTPUT,
@@ -37,6 +37,8 @@ export async function runGenerate(args: readonly string[], environment: Generate
   const command = createGenerateCommand().action(async (flags: GenerateFlags) => {
     const report = new Report(environment, flags.json === true, environment.color === true ? 'color' : 'plain');
     try {
+      if (flags.accept !== undefined && flags.checkBreaking === undefined)
+        throw new RpcError('INVALID_ARGUMENT', '--accept has no effect without --check-breaking: add that flag');
       exitCode = await (flags.watch === true
         ? watchAndGenerate(flags, environment, report)
         : generateOnce(flags, environment.cwd, report));
@@ -100,22 +102,18 @@ export function createGenerateCommand(): Command {
         'write nothing; fail if a change since a git revision (default: since the lock files) breaks existing programs',
       ).conflicts(['watch', 'prune', 'check']),
     )
-    .option(
-      '--accept <change...>',
-      'with --check-breaking: breaking changes that are intended, as the check names them',
-    )
+    .option('--accept <name...>', 'let --check-breaking pass these intended changes, named as it prints them')
     .option('--prune', 'delete files that are no longer generated')
     .option('-w, --watch', 'generate again after every change, until interrupted')
     .option('--json', 'print each result as one line of JSON');
 }
 
 async function generateOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
-  const { accept, ...others } = flags;
-  const { options } = await optionsFor(others, cwd);
-  const { checkBreaking: against } = flags;
+  const { options } = await optionsFor(flags, cwd);
+  const { checkBreaking: against, accept } = flags;
   if (against === undefined)
     return report.generated(await generate(options), options.check === true ? 'check' : 'once');
-  return report.changes(await checkBreaking({ ...options, accept, ...(against === true ? {} : { against }) }), accept);
+  return report.changes(await checkBreaking({ ...options, accept, ...(against === true ? {} : { against }) }));
 }
 
 async function watchAndGenerate(
@@ -187,18 +185,18 @@ class Report {
     );
   }
 
-  changes(result: CheckBreakingResult, accept: readonly string[] | undefined): number {
-    const { diagnostics, changes, isBreaking } = result;
+  changes(result: CheckBreakingResult): number {
+    const { diagnostics, changes, isBreaking, unmatched } = result;
     return this.#finishReport(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
-      const names = unaccepted(changes, accept);
+      for (const name of unmatched)
+        printError(printable(`warning: --accept ${shellQuote(name)} matches no breaking change: correct or remove it`));
+      const names = changes.filter(({ verdict }) => verdict === 'breaking').map(({ name }) => shellQuote(name));
       if (isBreaking) {
-        printError(
-          printable(`if that is intended, add: --accept ${[...new Set(names)].map((name) => `'${name}'`).join(' ')}`),
-        );
+        printError(printable(`if that is intended, add: --accept ${[...new Set(names)].join(' ')}`));
         printError(pluralize(names.length, 'breaking change'));
-      } else if (unaccepted(changes).length > 0) print('all breaking changes are accepted');
+      } else if (changes.some(({ verdict }) => verdict === 'accepted')) print('all breaking changes are accepted');
       else print(changes.length === 0 ? 'no changes' : 'no breaking changes');
     });
   }
@@ -250,6 +248,10 @@ class Report {
     if (written.length + removed.length === 0)
       print(isAgain ? 'no errors, nothing to write' : `${pluralize(files.length, 'generated file')} up to date`);
   }
+}
+
+function shellQuote(text: string): string {
+  return `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 function pluralize(count: number, noun: string): string {

@@ -1,12 +1,19 @@
 import { assertNever } from '../../base/util/assert-never.ts';
 import { compareLayouts, type LayoutDifference, verdictOf } from '../../rpc/wire/type-layout/compare-layouts.ts';
+import type { MethodSchema } from '../../rpc/wire/type-layout/layout.ts';
+import { Fingerprints } from '../emit/fingerprints.ts';
+import { MAX_UNION_MEMBERS } from '../lower/lower-union.ts';
 import { compareEnums } from './enums.ts';
+import { asRequest, createMeasurer, exceededLimit } from './layout-limits.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';
-import { fallsBackToSmallerMember } from './union-fallback.ts';
+import { allMembers, compareDescribed } from './subtypes.ts';
 
 /** One change of a service since an earlier version. */
 export interface ServiceChange {
-  readonly verdict: 'compatible' | 'breaking';
+  /** `accepted` is a breaking change whose name is in the option `accept`. */
+  readonly verdict: 'compatible' | 'breaking' | 'accepted';
+  /** The name for `--accept`, such as `ShopService:Order.fax` or `ShopService.find`. */
+  readonly name: string;
   /** The name of the service as in the definition, for example `ComputeService`. */
   readonly service: string;
   /**
@@ -37,11 +44,11 @@ export function compareServices(
   const changes = after.flatMap((service) => {
     const oldService = before.get(service.name);
     return oldService === undefined
-      ? [wholeServiceChange('compatible', service.name, 'is a new service')]
+      ? [wholeChange('compatible', service.name, 'is a new service')]
       : changesOf(oldService, service);
   });
   for (const name of before.keys())
-    if (!serviceNames.has(name)) changes.push(wholeServiceChange('breaking', name, 'was removed'));
+    if (!serviceNames.has(name)) changes.push(wholeChange('breaking', name, 'was removed'));
   return [
     ...changes.filter(({ verdict }) => verdict === 'breaking'),
     ...changes.filter(({ verdict }) => verdict === 'compatible'),
@@ -58,27 +65,33 @@ export function changeText({ verdict, service, methods, place, text }: ServiceCh
 }
 
 function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[] {
+  const service = after.name;
   const changes: ServiceChange[] = [];
-  const sharedChanges = new SharedChanges(after.name);
+  const [oldFingerprints, newFingerprints] = [new Fingerprints(before.types), new Fingerprints(after.types)];
+  const [measureOld, measureNew] = [createMeasurer(before), createMeasurer(after)];
+  const sharedChanges = new SharedChanges(service);
   for (const [name, method] of after.methods) {
     const oldMethod = before.methods.get(name);
-    if (oldMethod === undefined)
-      changes.push(wholeMethodChange('compatible', `${after.name}.${name}`, 'is a new method'));
-    else
-      sharedChanges.add(
-        name,
-        compareLayouts(methodSchema(before, oldMethod), methodSchema(after, method), fallsBackToSmallerMember),
-      );
+    if (oldMethod === undefined) {
+      changes.push(wholeChange('compatible', `${service}.${name}`, 'is a new method'));
+      continue;
+    }
+    const [old, next] = [methodSchema(before, oldMethod), methodSchema(after, method)];
+    // Programs do not compare layouts whose fingerprints are equal, so no limit applies to those.
+    if (oldFingerprints.of(old) === newFingerprints.of(next)) continue;
+    const limit = exceededLimit(measureOld(old), measureNew(next), before.largeLayouts);
+    if (limit !== undefined) {
+      const change = wholeChange('breaking', `${service}.${name}`, `${limit}, so any change fails its calls`);
+      changes.push({ ...change, name: `${change.name}:layout`, place: 'layout' });
+    }
+    sharedChanges.add(name, old, next);
   }
   for (const name of before.methods.keys()) {
-    if (!after.methods.has(name)) changes.push(wholeMethodChange('breaking', `${after.name}.${name}`, 'was removed'));
+    if (!after.methods.has(name)) changes.push(wholeChange('breaking', `${service}.${name}`, 'was removed'));
   }
-  const enumChanges = compareEnums(before.enums, after.enums).map((change) => ({
-    ...change,
-    service: after.name,
-    methods: [],
-  }));
-  return [...changes, ...enumChanges, ...sharedChanges.changes()];
+  for (const change of compareEnums(before.enums, after.enums))
+    changes.push({ verdict: 'breaking', name: `${service}:${change.place}`, service, methods: [], ...change });
+  return [...changes, ...sharedChanges.changes()];
 }
 
 /**
@@ -87,60 +100,83 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
  */
 class SharedChanges {
   readonly #serviceName: string;
-  readonly #differencesByKey = new Map<string, { readonly difference: LayoutDifference; readonly methods: string[] }>();
+  readonly #changesByKey = new Map<string, ServiceChange & { readonly methods: string[] }>();
 
   constructor(service: string) {
     this.#serviceName = service;
   }
 
-  add(method: string, differences: readonly LayoutDifference[]): void {
+  add(method: string, before: MethodSchema, after: MethodSchema): void {
+    const service = this.#serviceName;
+    const differences = compareLayouts(before, after, { compareDescribed });
     for (const difference of differences) {
       const { change, type, within, first, second } = difference;
       // A difference outside of a named type belongs to this method alone, unless it is in the
       // error type, which all methods share.
-      const owner = type ?? (within === 'error' ? '' : method);
-      const key = [change, owner, within, first, second].join('\n');
-      const existingEntry = this.#differencesByKey.get(key);
-      if (existingEntry === undefined) this.#differencesByKey.set(key, { difference, methods: [method] });
-      else if (!existingEntry.methods.includes(method)) existingEntry.methods.push(method);
+      const owner = type !== undefined || within === 'error' ? service : `${service}.${method}`;
+      const key = [change, owner, type, within, first, second].join('\n');
+      const methods = this.#changesByKey.get(key)?.methods;
+      if (methods !== undefined) {
+        if (!methods.includes(method)) methods.push(method);
+        continue;
+      }
+      const versions = { before, after, differences };
+      const breakText = describeLoss(difference, versions) ?? describeUnionLimit(difference, versions);
+      const place = placeOf(difference);
+      // One union can lose several members, and each loss needs a name of its own.
+      const member = change === 'literalRemoved' || change === 'variantRemoved' ? first.replaceAll('"', '') : '';
+      this.#changesByKey.set(key, {
+        // A partly compatible change counts as breaking, because old programs may still send a
+        // value that has been removed.
+        verdict: breakText === undefined && verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
+        name: [owner, place, member].filter((part) => part !== '').join(':'),
+        service,
+        methods: [method],
+        place,
+        type,
+        text: breakText ?? describeChange(difference),
+      });
     }
   }
 
-  changes(): ServiceChange[] {
-    const entries = [...this.#differencesByKey.values()];
-    return entries.map(({ difference, methods }) => {
-      const siblings = entries.filter((other) => other.methods.some((method) => methods.includes(method)));
-      const loss = describeLoss(
-        difference,
-        siblings.map((other) => other.difference),
-      );
-      return {
-        // A partly compatible change counts as breaking, because old programs may still send a value
-        // that has been removed.
-        verdict: loss === undefined && verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
-        service: this.#serviceName,
-        methods,
-        place: placeOf(difference),
-        type: difference.type,
-        text: loss ?? describeChange(difference),
-      };
-    });
+  changes(): Iterable<ServiceChange> {
+    return this.#changesByKey.values();
   }
 }
 
-/** Describes the removal of an optional field, if it loses the field's values or its position. */
-function describeLoss(removal: LayoutDifference, all: readonly LayoutDifference[]): string | undefined {
-  if (removal.change !== 'optionalRemoved') return undefined;
-  const ownerOf = (difference: LayoutDifference): string => placeOf(difference).slice(0, -difference.subject.length);
-  const successor = all.find(
-    (other) =>
-      other.change === 'optionalAdded' && other.fieldType === removal.fieldType && ownerOf(other) === ownerOf(removal),
-  );
-  if (successor)
-    return `seems to be renamed to ${successor.subject}, which loses its values: keep both fields for one release, or accept this change`;
-  return removal.second === ''
-    ? 'has lost its reserved place: restore the deployed lock file, and generate again'
-    : undefined;
+/** Two versions of a method, and all their differences. */
+interface Versions {
+  readonly before: MethodSchema;
+  readonly after: MethodSchema;
+  readonly differences: readonly LayoutDifference[];
+}
+
+/**
+ * Describes the removal of an optional field, if it loses the field's position or its values. The
+ * values are taken as lost if the same object gains an optional field of a compatible type.
+ */
+function describeLoss(removal: LayoutDifference, { before, after, differences }: Versions): string | undefined {
+  const [oldType, reservedType] = removal.types ?? [];
+  if (removal.change !== 'optionalRemoved' || oldType === undefined) return undefined;
+  if (reservedType === undefined) return 'has lost its reserved place: restore the deployed lock file and generate';
+  const objectOf = ({ path, subject }: LayoutDifference): string => path.slice(0, path.length - subject.length);
+  const successor = differences.find((other) => {
+    const newType =
+      other.change === 'optionalAdded' || other.change === 'optionalRestored' ? other.types?.[1] : undefined;
+    if (newType === undefined || objectOf(other) !== objectOf(removal)) return false;
+    const changes = compareLayouts(asRequest(oldType, before), asRequest(newType, after), { compareDescribed });
+    return changes.every((one) => verdictOf(one) === 'compatible');
+  });
+  return successor && `seems to be renamed to ${successor.subject}, so its values get lost: keep both for one release`;
+}
+
+/** Describes a change of type, if its cause is the number of a union's members. */
+function describeUnionLimit({ change, types }: LayoutDifference, { before, after }: Versions): string | undefined {
+  const [oldType, newType] = types ?? [];
+  if (change !== 'typeChanged' || oldType === undefined || newType === undefined) return undefined;
+  const counts = [allMembers(oldType, before.types).length, allMembers(newType, after.types).length];
+  if (counts.includes(1) || Math.max(...counts) <= MAX_UNION_MEMBERS) return undefined;
+  return `changed from ${counts.join(' to ')} members, and a union above the limit of ${MAX_UNION_MEMBERS} has another wire format: use a new field or method`;
 }
 
 function placeOf({ type, within, path }: LayoutDifference): string {
@@ -148,27 +184,17 @@ function placeOf({ type, within, path }: LayoutDifference): string {
   return within === '' || within.startsWith('(') || within.startsWith('[') ? `${type}${within}` : `${type}.${within}`;
 }
 
-function wholeServiceChange(verdict: ServiceChange['verdict'], service: string, text: string): ServiceChange {
-  return { verdict, service, methods: [], place: '', type: undefined, text };
-}
-
-function wholeMethodChange(verdict: ServiceChange['verdict'], method: string, text: string): ServiceChange {
-  const lastDotIndex = method.lastIndexOf('.');
-  return {
-    verdict,
-    service: method.slice(0, lastDotIndex),
-    methods: [method.slice(lastDotIndex + 1)],
-    place: '',
-    type: undefined,
-    text,
-  };
+/** Creates a change of a whole service, or of a whole method if `name` is `Service.method`. */
+function wholeChange(verdict: ServiceChange['verdict'], name: string, text: string): ServiceChange {
+  const [service = name, ...methods] = name.split('.');
+  return { verdict, name, service, methods, place: '', type: undefined, text };
 }
 
 /**
  * Describes a difference between two versions, as the rest of a sentence whose subject is the
  * changed field or type.
  */
-function describeChange({ change, subject, first, second }: LayoutDifference): string {
+function describeChange({ change, first, second }: LayoutDifference): string {
   switch (change) {
     case 'optionalAdded':
       return 'is a new optional field';
@@ -211,7 +237,7 @@ function describeChange({ change, subject, first, second }: LayoutDifference): s
     case 'valuesRemoved':
       return 'rejects values that old programs can send, or drops their required properties';
     case 'propertiesLost':
-      return 'has a member with other required properties, so its values can arrive as a smaller member: use a new field or method';
+      return 'has a new or changed member, whose values can arrive as a smaller member: use a new field or method';
     case 'narrowed':
     case 'typeChanged':
     case 'kindChanged':
@@ -223,7 +249,7 @@ function describeChange({ change, subject, first, second }: LayoutDifference): s
     case 'errorRemoved':
       return 'was removed';
     case 'tooLarge':
-      return `cannot be compared: ${subject} is too large`;
+      return 'cannot be compared: the layout is above the limit of about 40,000 fields';
     default:
       return assertNever(change, 'change');
   }

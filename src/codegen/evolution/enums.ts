@@ -67,11 +67,10 @@ function hasEnum(type: TypeModel, model: EnumModel): boolean {
 }
 
 /**
- * A change to the names of an enum's numbers. Added and removed numbers are found by comparing
- * layouts.
+ * A change to the names of an enum's numbers, which is always breaking. Added and removed numbers
+ * are found by comparing layouts.
  */
 export interface EnumChange {
-  readonly verdict: 'compatible' | 'breaking';
   /** The current name of the enum. */
   readonly type: string;
   readonly place: string;
@@ -110,24 +109,13 @@ function sharedMemberCount(one: EnumSchema, other: EnumSchema): number {
 
 function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readonly EnumChange[] {
   if (name !== type && sharedMemberCount(old, next) === 0)
-    return [{ verdict: 'breaking', type, place: type, text: `replaces ${name}, whose numbers have other names` }];
+    return [{ type, place: type, text: `replaces ${name}, whose numbers have other names` }];
   return [...old.members].flatMap(([member, was]): EnumChange[] => {
     const now = next.members.get(member);
     const memberPath = `${type}.${member}`;
     if (now !== undefined)
-      return now === was
-        ? []
-        : [{ verdict: 'breaking', type, place: memberPath, text: `changed from ${was} to ${now}` }];
+      return now === was ? [] : [{ type, place: memberPath, text: `changed from ${was} to ${now}` }];
     const [newName] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
-    return newName === undefined
-      ? []
-      : [
-          {
-            verdict: 'breaking',
-            type,
-            place: memberPath,
-            text: `has lost its number to ${newName}: use a new number, or keep both names for one release`,
-          },
-        ];
+    return newName === undefined ? [] : [{ type, place: memberPath, text: `has lost its number ${was} to ${newName}` }];
   });
 }

@@ -10,6 +10,7 @@ import {
   readLayoutType,
 } from '../../rpc/wire/type-layout/layout.ts';
 import type { EnumSchema } from './enums.ts';
+import { hasLargeLayouts } from './layout-limits.ts';
 
 /**
  * The layout of a service: the schema of its messages on the wire. The lock file stores it, so that
@@ -23,6 +24,8 @@ export interface ServiceSchema {
   readonly types: ReadonlyMap<string, LayoutType>;
   /** The numeric enums that the service uses, by name. The layouts contain only their numbers. */
   readonly enums: ReadonlyMap<string, EnumSchema>;
+  /** Whether the lock file's programs can compare large layouts. See `layout-limits.ts`. */
+  readonly largeLayouts?: boolean;
 }
 
 /**
@@ -121,8 +124,10 @@ function toSortedJson(map: ReadonlyMap<string, unknown>): object {
   );
 }
 
-function serviceToJson({ error, methods, types, enums }: ServiceSchema): object {
+function serviceToJson(service: ServiceSchema): object {
+  const { error, methods, types, enums } = service;
   return {
+    ...(hasLargeLayouts(service) && { largeLayouts: true }),
     methods: Object.fromEntries([...methods].map(([name, method]) => [name, methodToJson(method)])),
     ...(error === undefined ? {} : { error: layoutText(error, 'readable') }),
     types: Object.fromEntries([...types].map(([name, type]) => [name, typeToJson(type)])),
@@ -167,6 +172,7 @@ function serviceFromJson(name: string, json: unknown): ServiceSchema {
   const types = Object.entries(expectObject(service.types, `the types of ${name}`));
   return {
     name,
+    ...(service.largeLayouts === true && { largeLayouts: true }),
     error: service.error === undefined ? undefined : typeFromJson(service.error, `the error of ${name}`),
     methods: new Map(methods.map(([method, value]) => [method, methodFromJson(value, `${name}.${method}`)])),
     types: new Map(types.map(([type, value]) => [type, typeFromJson(value, `${name}: ${type}`)])),

@@ -86,7 +86,7 @@ export class LockSet {
   }
 
   #warnOfEnums(before: ServiceSchema, { service, schema }: LockedService): void {
-    const breakingChanges = compareEnums(before.enums, schema.enums).filter(({ verdict }) => verdict === 'breaking');
+    const breakingChanges = compareEnums(before.enums, schema.enums);
     for (const [name, { at }] of namedEnums(service)) {
       const changeTexts = breakingChanges
         .filter(({ type }) => type === name)

@@ -1,39 +1,46 @@
-import { type LayoutLiteral, type LayoutType, resolveReference } from '../../rpc/wire/type-layout/layout.ts';
-import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
+import { isDeepStrictEqual } from 'node:util';
+import {
+  type LayoutLiteral,
+  type LayoutType,
+  resolveReference,
+  type TypeInTable,
+} from '../../rpc/wire/type-layout/layout.ts';
 
 /**
  * Whether a value of a union without a discriminant can lose a property when it is sent between two
- * versions, although both versions know that property.
+ * versions, although both versions know that property, or the new version requires it.
  *
  * For example, the sender has `{ a } | { a, b, c? }`, and the receiver has `{ a } | { a, b, c }`.
  * The value `{ a, b }` lacks `c`, which the receiver requires. So it matches the smaller member
  * `{ a }`, and `b` is lost. The receiver cannot detect this, because `b` could be a new optional
  * property of the smaller member.
  */
-export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
-  const [firstMembers, secondMembers] = [first.map(flattenMember), second.map(flattenMember)];
+export function fallsBackToSmallerMember(after: readonly TypeInTable[], before: readonly TypeInTable[]): boolean {
+  const [newMembers, oldMembers] = [after.map(flattenMember), before.map(flattenMember)];
   return (
-    losesProperty(firstMembers, secondMembers) ||
-    losesProperty(secondMembers, firstMembers) ||
-    losesRequiredProperty(firstMembers, secondMembers)
+    losesProperty(newMembers, oldMembers) ||
+    losesProperty(oldMembers, newMembers) ||
+    losesRequiredProperty(newMembers, oldMembers)
   );
 }
 
-/** Whether the receiver takes a new member, or a new literal of a member, for a smaller member. */
+/** Whether the receiver reads a new member, or a member with a new literal, as a smaller member. */
 function losesRequiredProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
   const isRequired = (member: MemberParts, path: string): boolean =>
     path === '' || (member.get(path)?.isRequired === true && isRequired(member, member.get(path)?.parent ?? ''));
   return sender
-    .flatMap(forEachLiteral)
+    .filter((sent) => !receiver.some((member) => isDeepStrictEqual(member, sent)))
+    .flatMap((sent) => [sent, ...narrowedToLiterals(sent, receiver)])
     .some((sent) => [...sent.keys()].some((path) => isRequired(sent, path) && dropsPart(receiver, sent, path)));
 }
 
-/** Returns the member, and a version of it for each literal of each of its parts. */
-function forEachLiteral(member: MemberParts): readonly MemberParts[] {
-  const narrowed = [...member].flatMap(([path, part]) =>
-    (part.literals ?? []).map((literal) => new Map(member).set(path, { ...part, literals: [literal] })),
+/** Returns a version of `sent` for each of its literals that a member of the receiver rejects. */
+function narrowedToLiterals(sent: MemberParts, receiver: readonly MemberParts[]): readonly MemberParts[] {
+  return [...sent].flatMap(([path, part]) =>
+    (part.literals ?? [])
+      .filter((literal) => receiver.some((member) => member.get(path)?.literals?.includes(literal) === false))
+      .map((literal) => new Map(sent).set(path, { ...part, literals: [literal] })),
   );
-  return [member, ...narrowed];
 }
 
 function losesProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {

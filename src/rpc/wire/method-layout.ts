@@ -1,6 +1,6 @@
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
-import type { ByteWriter } from '../../base/util/byte-writer.ts';
-import { MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { DEFAULT_LAYOUT_BYTES, MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
 
@@ -10,13 +10,30 @@ import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
  */
 export interface ServedLayout {
   readonly method: HelloMethod;
-  /** Absent for raw methods, and for a layout above {@link MAX_LAYOUT_BYTES}. */
+  /** Absent for raw methods, and for a layout above the client's size limit. */
   readonly layout: MethodLayout | undefined;
 }
 
+/** A request of `rpcnet.layout`: a method's name, and the largest layout that the client reads. */
+export interface LayoutRequest {
+  readonly name: string;
+  readonly maxBytes: number;
+}
+
+const requestCodec: Codec<LayoutRequest> = {
+  encode({ name, maxBytes }, writer) {
+    writer.writeString(name);
+    writer.writeVarint(maxBytes);
+  },
+  decode: (reader) => ({
+    name: reader.readString(MAX_METHOD_NAME_BYTES),
+    maxBytes: reader.remaining === 0 ? DEFAULT_LAYOUT_BYTES : Math.min(reader.readVarint(), MAX_LAYOUT_BYTES),
+  }),
+};
+
 const nameCodec: Codec<string> = {
-  encode: (name, writer) => writer.writeString(name),
-  decode: (reader) => reader.readString(MAX_METHOD_NAME_BYTES),
+  encode: (name, writer) => requestCodec.encode({ name, maxBytes: MAX_LAYOUT_BYTES }, writer),
+  decode: (reader) => (requestCodec.decode(reader) as LayoutRequest).name,
 };
 
 /**
@@ -28,7 +45,7 @@ const layoutCodec: Codec<ServedLayout | undefined> = {
     if (served === undefined) return;
     writeMethod(served.method, writer);
     const { layout } = served;
-    if (layout !== undefined) writeLayout(layout, writer);
+    if (layout !== undefined && layoutBytes(layout) <= MAX_LAYOUT_BYTES) writeLayout(layout, writer);
   },
   decode(reader) {
     if (reader.remaining > MAX_LAYOUT_BYTES + MAX_HEAD_BYTES)
@@ -52,17 +69,24 @@ export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = 
   idempotent: true,
 };
 
-/**
- * Returns the shared types (`shapes`) that a method's messages refer to, directly or indirectly.
- * Returns undefined if their total size exceeds {@link MAX_LAYOUT_BYTES}.
- */
-function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> | undefined {
+/** {@link layoutMethod} as a server registers it, with the client's size limit in the request. */
+export const servedLayoutMethod: MethodDescriptor<LayoutRequest, ServedLayout | undefined> = {
+  ...layoutMethod,
+  request: requestCodec,
+};
+
+/** Returns the size of a layout on the wire. */
+export function layoutBytes(layout: MethodLayout): number {
+  const writer = new ByteWriter();
+  writeLayout(layout, writer);
+  return writer.position;
+}
+
+/** Returns the shared types (`shapes`) that a method's messages refer to, directly or not. */
+function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> {
   const shapesByIndex = new Map<number, string>();
-  let totalBytes = 0;
   const pendingTexts = [request, response ?? '', error ?? ''];
   for (let typeText = pendingTexts.pop(); typeText !== undefined; typeText = pendingTexts.pop()) {
-    totalBytes += typeText.length;
-    if (totalBytes > MAX_LAYOUT_BYTES) return undefined;
     for (const [, indexDigits] of typeText.matchAll(REFERENCE_PATTERN)) {
       const index = Number(indexDigits);
       const shape = shapes[index];
@@ -75,9 +99,7 @@ function reachableShapes({ request, response, error, shapes }: MethodLayout): Re
 }
 
 function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
-  const startPosition = writer.position;
   const shapes = reachableShapes(layout);
-  if (shapes === undefined) return;
   writer.writeString(layout.request);
   writer.writeString(layout.response ?? '');
   writer.writeString(layout.error ?? '');
@@ -86,9 +108,6 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
     writer.writeVarint(index);
     writer.writeString(shape);
   }
-  // Check the size again in bytes. `reachableShapes` counted UTF-16 code units, and characters
-  // outside ASCII take more than one byte.
-  if (writer.position - startPosition > MAX_LAYOUT_BYTES) writer.position = startPosition;
 }
 
 /**

@@ -23,12 +23,13 @@ describe('--check-breaking', () => {
     const folder = projectWith('id: string; price: string; note?: string');
     await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
     const lock = readFileSync(join(folder, 'defs/shop.rpc.lock.json'), 'utf8');
-    writeIn(folder, 'defs/item.ts', item('extra?: string; id: string; price: number'));
+    writeIn(folder, 'defs/item.ts', item('extra?: boolean; id: string; price: number'));
     const run = await rpcnetGen(folder, '-i', 'defs', '-o', 'out', '--check-breaking');
     assert.equal(run.status, 1);
     assert.equal(
       run.stderr,
-      'breaking: ShopService.order, find: Item.price changed from string to number\n1 breaking change\n',
+      'breaking: ShopService.order, find: Item.price changed from string to number\n' +
+        "if that is intended, add: --accept 'ShopService:Item.price'\n1 breaking change\n",
     );
     assert.equal(
       run.stdout,
@@ -134,6 +135,52 @@ describe('--check-breaking', () => {
     const run = await rpcnetGen(folder, '-i', 'defs', '--check-breaking=--output=stolen');
     assert.equal(run.status, 2);
     assert.match(run.stderr, /unknown git revision '--output=stolen'/u);
+  });
+});
+
+describe('--accept', () => {
+  async function changed(before, after, methods) {
+    const folder = projectWith(before);
+    await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
+    writeIn(folder, 'defs/item.ts', item(after));
+    writeIn(folder, 'defs/shop.rpc.ts', shop(methods));
+    return (...flags) => rpcnetGen(folder, '-i', 'defs', '--check-breaking', ...flags);
+  }
+
+  test('lets the removal of a method pass', async () => {
+    const check = await changed('id: string', 'id: string', 'find(id: string): Promise<Item>');
+    assert.deepEqual(await check('--accept', 'ShopService.order'), {
+      status: 0,
+      stdout: 'accepted: ShopService.order was removed\nall breaking changes are accepted\n',
+      stderr: '',
+    });
+  });
+
+  test('accepts only the named change, and prints the others as a shell reads them', async () => {
+    const check = await changed(`state: 'a' | 'b' | 'c' | "it's"`, "state: 'a' | 'b'");
+    const run = await check('--accept', 'ShopService:Item.state:c');
+    assert.equal(run.status, 1);
+    assert.ok(run.stderr.endsWith("--accept 'ShopService:Item.state:it'\\''s'\n1 breaking change\n"), run.stderr);
+    assert.equal(
+      (await check('--accept', 'ShopService:Item.state:c', '--accept', "ShopService:Item.state:it's")).status,
+      0,
+    );
+  });
+
+  test('warns of a name that matches no breaking change, and does not fail for it', async () => {
+    const check = await changed('id: string', 'id: string; note?: string');
+    const run = await check('--accept', 'ShopService:Item.note');
+    assert.equal(run.status, 0);
+    assert.equal(
+      run.stderr,
+      "warning: --accept 'ShopService:Item.note' matches no breaking change: correct or remove it\n",
+    );
+  });
+
+  test('is refused without --check-breaking', async () => {
+    const run = await rpcnetGen(projectWith('id: string'), '-i', 'defs', '--accept', 'ShopService.order');
+    assert.equal(run.status, 2);
+    assert.match(run.stderr, /--accept has no effect without --check-breaking/u);
   });
 });
 

@@ -64,17 +64,21 @@ describe('a change of an enum', () => {
       'export enum Status { Open, Paid, Void }',
       /^compatible: .* new literal 2, which old programs reject$/u,
     ],
-    [
-      'renames a member',
-      'export enum Status { Open, Settled }',
-      /^compatible: TestService: Status\.Paid was renamed to Settled/u,
-    ],
+    ['gives a number a second name', 'export enum Status { Open, Paid, Settled = 1 }', /^$/u],
   ])
     it(`is not breaking if it ${what}`, () => {
       const { changes, warnings } = compare([OLD, after].map((types) => `${types} export type T = Status;`));
       assert.match(changes.join('\n'), expected);
       assert.deepEqual(warnings, []);
     });
+
+  it('is breaking, and gets a warning, if it gives a number to another name', () => {
+    const { changes, warnings } = compare(
+      [OLD, OLD.replace('Paid', 'Void')].map((types) => `${types} export type T = Status;`),
+    );
+    assert.deepEqual(changes, ['breaking: TestService: Status.Paid has lost its number 1 to Void']);
+    assert.match(warnings.join(), /^Status\.Paid has lost its number 1 to Void: /u);
+  });
 
   it('is not recorded if only text travels', () => {
     assert.doesNotMatch(

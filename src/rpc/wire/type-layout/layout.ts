@@ -79,6 +79,12 @@ export type LayoutLiteral = string | number | boolean | bigint;
 /** The table of named types in which references are looked up. */
 export type LayoutTypes = ReadonlyMap<string, LayoutType>;
 
+/** A type, together with the table in which its references are looked up. */
+export interface TypeInTable {
+  readonly type: LayoutType;
+  readonly types: LayoutTypes;
+}
+
 /** Everything that two programs must agree on for a method, except its name. */
 export interface MethodSchema {
   /** One of the four call kinds. */

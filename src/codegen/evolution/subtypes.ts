@@ -1,3 +1,4 @@
+import type { LayoutChange } from '../../rpc/wire/type-layout/compare-layouts.ts';
 import {
   isDescribed,
   type LayoutField,
@@ -5,30 +6,23 @@ import {
   type LayoutType,
   type LayoutTypes,
   resolveReference,
-} from './layout.ts';
+  type TypeInTable,
+} from '../../rpc/wire/type-layout/layout.ts';
+import { fallsBackToSmallerMember } from './union-fallback.ts';
 
-/** A type, together with the table in which its references are looked up. */
-export interface TypeInTable {
-  readonly type: LayoutType;
-  readonly types: LayoutTypes;
+/** Compares two versions of a self-describing type, by whether each accepts the other's values. */
+export function compareDescribed(before: TypeInTable, after: TypeInTable): LayoutChange | undefined {
+  const acceptsAll = (receiver: TypeInTable, sender: TypeInTable, checksFallback = false): boolean =>
+    new SubtypeCheck(receiver.types, sender.types, checksFallback).accepts(receiver.type, sender.type);
+  if (!acceptsAll(after, before)) return 'valuesRemoved';
+  if (!acceptsAll(after, before, true)) return 'propertiesLost';
+  return acceptsAll(before, after) ? undefined : 'valuesAdded';
 }
 
 /**
- * An additional compatibility check for two versions of a union, each given as a list of its
- * members. Returns true if the versions conflict even though one accepts all values of the other.
+ * A structural subtype check: whether the receiver's type accepts every value of the sender's type
+ * without dropping a required property. Values carry their property names, so order is ignored.
  */
-export type UnionConflict = (first: readonly TypeInTable[], second: readonly TypeInTable[]) => boolean;
-
-/**
- * A structural subtype check for self-describing values. Returns whether the receiver's type
- * accepts every value of the sender's type without dropping a required property. The order of
- * properties does not matter, because these values carry their property names. Only the generator
- * runs this check, so its work needs no limit.
- */
-export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?: UnionConflict): boolean {
-  return new SubtypeCheck(receiver.types, sender.types, conflict).accepts(receiver.type, sender.type, 0);
-}
-
 class SubtypeCheck {
   readonly #receiverTypes: LayoutTypes;
   readonly #senderTypes: LayoutTypes;
@@ -37,42 +31,46 @@ class SubtypeCheck {
    * assumed to be compatible while it is still being compared.
    */
   readonly #cachedResults = new Map<string, boolean>();
-  readonly #unionConflict: UnionConflict | undefined;
+  /** Whether a union is also refused if a value can fall back to a smaller member. */
+  readonly #checksFallback: boolean;
+  #depth = 0;
 
-  constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes, conflict: UnionConflict | undefined) {
-    this.#unionConflict = conflict;
+  constructor(receiverTypes: LayoutTypes, senderTypes: LayoutTypes, checksFallback: boolean) {
+    this.#checksFallback = checksFallback;
     this.#receiverTypes = receiverTypes;
     this.#senderTypes = senderTypes;
   }
 
-  accepts(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
-    if (depth > MAX_SUBTYPE_DEPTH) return false;
-    if (receiver.kind !== 'reference' || sender.kind !== 'reference')
-      return this.#acceptsResolved(receiver, sender, depth);
-    const key = JSON.stringify([receiver.name, sender.name]);
-    if (!this.#cachedResults.has(key))
-      this.#cachedResults.set(key, true).set(key, this.#acceptsResolved(receiver, sender, depth));
-    return this.#cachedResults.get(key) as boolean;
+  accepts(receiver: LayoutType, sender: LayoutType): boolean {
+    const key =
+      receiver.kind === 'reference' && sender.kind === 'reference' && JSON.stringify([receiver.name, sender.name]);
+    if (key && this.#cachedResults.has(key)) return this.#cachedResults.get(key) as boolean;
+    if (key) this.#cachedResults.set(key, true);
+    const isAccepted = ++this.#depth <= MAX_SUBTYPE_DEPTH && this.#acceptsResolved(receiver, sender);
+    this.#depth--;
+    if (key) this.#cachedResults.set(key, isAccepted);
+    return isAccepted;
   }
 
-  #acceptsResolved(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
+  #acceptsResolved(receiver: LayoutType, sender: LayoutType): boolean {
     const acceptedType = resolveReference(receiver, this.#receiverTypes);
     const sentType = resolveReference(sender, this.#senderTypes);
     if (acceptedType === undefined || sentType === undefined) return false;
     if (
+      this.#checksFallback &&
       isDescribed(sentType) &&
-      this.#unionConflict?.(allMembers(acceptedType, this.#receiverTypes), allMembers(sentType, this.#senderTypes))
+      fallsBackToSmallerMember(allMembers(acceptedType, this.#receiverTypes), allMembers(sentType, this.#senderTypes))
     )
       return false;
     // Nested unions are flattened, or the costly check above would run again for each of them.
     if (unionMembers(sentType) !== undefined)
-      return allMembers(sentType, this.#senderTypes).every(({ type }) => this.accepts(receiver, type, depth + 1));
+      return allMembers(sentType, this.#senderTypes).every(({ type }) => this.accepts(receiver, type));
     const acceptedMembers = unionMembers(acceptedType);
-    if (acceptedMembers === undefined) return this.#acceptsNonUnion(acceptedType, sentType, depth + 1);
-    const matchingMember = acceptedMembers.find((member) => this.accepts(member, sender, depth + 1));
+    if (acceptedMembers === undefined) return this.#acceptsNonUnion(acceptedType, sentType);
+    const matchingMember = acceptedMembers.find((member) => this.accepts(member, sender));
     return (
       matchingMember !== undefined &&
-      (sentType.kind !== 'struct' || !this.#refusesOptional(acceptedMembers, matchingMember, sentType, depth + 1))
+      (sentType.kind !== 'struct' || !this.#refusesOptional(acceptedMembers, matchingMember, sentType))
     );
   }
 
@@ -84,7 +82,7 @@ class SubtypeCheck {
    * would drop it. Another member may also fit the value, but declare the property with an
    * incompatible type. The receiver then rejects the value instead of silently losing the property.
    */
-  #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
+  #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct): boolean {
     const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined =>
       objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;
     const keptFields = fieldsOf(match);
@@ -92,7 +90,7 @@ class SubtypeCheck {
     return sent.fields.some((field) => {
       if (!field.optional || field.isReserved || keptFields?.has(field.name) !== false) return false;
       const acceptsFields = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
-        this.accepts(member, { ...sent, fields }, depth);
+        this.accepts(member, { ...sent, fields });
       const membersDeclaringField = members.filter(
         (member) => acceptsFields(member, requiredFields) && fieldsOf(member)?.has(field.name),
       );
@@ -103,7 +101,7 @@ class SubtypeCheck {
     });
   }
 
-  #acceptsNonUnion(accepted: LayoutType, sent: LayoutType, depth: number): boolean {
+  #acceptsNonUnion(accepted: LayoutType, sent: LayoutType): boolean {
     if (accepted.kind === 'scalar') {
       const name = sent.kind === 'literals' ? typeof sent.values[0] : sent.kind === 'scalar' ? sent.name : '';
       return (
@@ -114,20 +112,20 @@ class SubtypeCheck {
     if (accepted.kind === 'literals') return sent.kind === 'literals' && accepted.values[0] === sent.values[0];
     const [acceptedObject, sentObject] = [objectParts(accepted), objectParts(sent)];
     if (acceptedObject !== undefined && sentObject !== undefined)
-      return this.#acceptsObject(acceptedObject, sentObject, depth);
+      return this.#acceptsObject(acceptedObject, sentObject);
     if (accepted.kind !== 'composite' || sent.kind !== 'composite' || accepted.name !== sent.name) return false;
     return (
       accepted.parts.length === sent.parts.length &&
-      accepted.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
+      accepted.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType))
     );
   }
 
-  #acceptsObject(accepted: ObjectParts, sent: ObjectParts, depth: number): boolean {
+  #acceptsObject(accepted: ObjectParts, sent: ObjectParts): boolean {
     for (const { name, type, optional } of accepted.fields.values()) {
       const sentField = sent.fields.get(name);
       if (!optional && sentField?.optional !== false) return false;
       const sentType = sentField?.type ?? sent.rest;
-      if (sentType !== undefined && !this.accepts(type, sentType, depth)) return false;
+      if (sentType !== undefined && !this.accepts(type, sentType)) return false;
     }
     const { rest } = accepted;
     const extraSentFields = [...sent.fields.values()].filter(({ name }) => !accepted.fields.has(name));
@@ -136,7 +134,7 @@ class SubtypeCheck {
     return (
       isJson ||
       [...extraSentFields.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) =>
-        this.accepts(rest, type, depth),
+        this.accepts(rest, type),
       )
     );
   }
@@ -165,7 +163,7 @@ function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
  * Returns the members of a union, with nested unions flattened. For any other type, returns a list
  * with just that type.
  */
-function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[] {
+export function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[] {
   return (
     unionMembers(resolveReference(type, types) ?? type)?.flatMap((member) => allMembers(member, types)) ?? [
       { type, types },
