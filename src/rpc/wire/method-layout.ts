@@ -115,15 +115,15 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
  * the `shapes` array may have holes.
  */
 function readLayout(reader: ByteReader): MethodLayout {
-  const request = reader.readString();
-  const response = reader.readString();
-  const error = reader.readString();
+  const request = reader.readString(MAX_LAYOUT_BYTES);
+  const response = reader.readString(MAX_LAYOUT_BYTES);
+  const error = reader.readString(MAX_LAYOUT_BYTES);
   const shapeCount = reader.readCount(2);
   const shapes: string[] = [];
   for (let i = 0; i < shapeCount; i++) {
     const index = reader.readVarint();
     if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
-    shapes[index] = reader.readString();
+    shapes[index] = reader.readString(MAX_LAYOUT_BYTES);
   }
   return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
 }

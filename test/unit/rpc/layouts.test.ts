@@ -178,6 +178,13 @@ describe('a server asked for layouts', () => {
     await assert.rejects(rpc.until(client.unary(layoutMethod, 'x'.repeat(257))), refusal);
   });
 
+  it('tells a layout with a single type above 64 KiB', async () => {
+    const wide = `{a:${'x'.repeat(70_000)}}`;
+    const { rpc, client } = await started(version(1, { schema: { request: '#0', response: wide, shapes: [wide] } }));
+    const { layout } = await rpc.until(client.unary(layoutMethod, 'Test.m'));
+    assert.deepEqual([layout.response, layout.shapes[0]], [wide, wide]);
+  });
+
   it('tells only the shapes that the method needs', async () => {
     const shapes = ['{b:#2}', '{unused:string}', '{id:number}'];
     const { rpc, client } = await started(version(1, { schema: { request: '{a:list(#0)}', shapes } }));
