@@ -3,18 +3,19 @@
  * refuse every call of a method whose two versions differ, but cannot be compared.
  */
 
-import { DEFAULT_LAYOUT_BYTES, MAX_LAYOUT_BYTES } from '../../rpc/wire/frame.ts';
-import { layoutBytes } from '../../rpc/wire/method-layout.ts';
 import { compareLayouts } from '../../rpc/wire/type-layout/compare-layouts.ts';
 import { type LayoutType, layoutText, type MethodSchema } from '../../rpc/wire/type-layout/layout.ts';
-import type { ServiceSchema } from './lock-file.ts';
+import { DEFAULT_LAYOUT_BYTES, layoutBytes, MAX_LAYOUT_BYTES } from '../../rpc/wire/type-layout/layout-bytes.ts';
 import { NumberedTypes } from './numbered-types.ts';
+
+type Messages = Pick<MethodSchema, 'request' | 'response'>;
+type ServiceLayouts = Pick<MethodSchema, 'error' | 'types'> & { readonly methods: ReadonlyMap<string, Messages> };
 
 /** A method's layout, with the number of bytes that a server sends for it. */
 export type MeasuredLayout = MethodSchema & { readonly bytes: number };
 
 /** Returns a function that measures a service's methods, with types numbered as on the wire. */
-export function createMeasurer(service: ServiceSchema): (method: MethodSchema) => MeasuredLayout {
+export function createMeasurer(service: ServiceLayouts): (method: MethodSchema) => MeasuredLayout {
   const numberedTypes = new NumberedTypes(service.types);
   const textOf = (type: LayoutType | undefined): string => (type ? layoutText(numberedTypes.type(type)) : '');
   numberedTypes.type(allMessages(service));
@@ -45,7 +46,7 @@ export function exceededLimit(before: MeasuredLayout, after: MeasuredLayout, lar
 }
 
 /** Whether all messages of a service together exceed the lower limits. */
-export function hasLargeLayouts(service: ServiceSchema): boolean {
+export function hasLargeLayouts(service: ServiceLayouts): boolean {
   const whole = createMeasurer(service)(asRequest(allMessages(service), service));
   return exceededLimit(whole, whole) !== undefined;
 }
@@ -55,7 +56,7 @@ export function asRequest(request: LayoutType, { types }: Pick<MethodSchema, 'ty
   return { kind: 'unary', request, response: undefined, error: undefined, types };
 }
 
-function allMessages({ methods, error }: ServiceSchema): LayoutType {
+function allMessages({ methods, error }: ServiceLayouts): LayoutType {
   const messages = [...[...methods.values()].flatMap(({ request, response }) => [request, response]), error];
   return { kind: 'composite', name: 'tuple', parts: messages.filter((type) => type !== undefined) };
 }

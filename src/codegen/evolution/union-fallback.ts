@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import {
   type LayoutLiteral,
   type LayoutType,
@@ -28,8 +27,11 @@ export function fallsBackToSmallerMember(after: readonly TypeInTable[], before: 
 function losesRequiredProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
   const isRequired = (member: MemberParts, path: string): boolean =>
     path === '' || (member.get(path)?.isRequired === true && isRequired(member, member.get(path)?.parent ?? ''));
+  const textOf = (member: MemberParts): string =>
+    JSON.stringify([...member], (_, value) => (typeof value === 'bigint' ? [String(value)] : value));
+  const knownMembers = new Set(receiver.map(textOf));
   return sender
-    .filter((sent) => !receiver.some((member) => isDeepStrictEqual(member, sent)))
+    .filter((sent) => !knownMembers.has(textOf(sent)))
     .flatMap((sent) => [sent, ...narrowedToLiterals(sent, receiver)])
     .some((sent) => [...sent.keys()].some((path) => isRequired(sent, path) && dropsPart(receiver, sent, path)));
 }

@@ -1,8 +1,14 @@
-import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
-import { ByteWriter } from '../../base/util/byte-writer.ts';
-import { DEFAULT_LAYOUT_BYTES, MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
+import { MalformedBytesError } from '../../base/util/byte-reader.ts';
+import { MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
+import {
+  DEFAULT_LAYOUT_BYTES,
+  layoutBytes,
+  MAX_LAYOUT_BYTES,
+  readLayout,
+  writeLayout,
+} from './type-layout/layout-bytes.ts';
 
 /**
  * A server's description of one method. A client requests it when its own fingerprint of the method
@@ -74,65 +80,6 @@ export const servedLayoutMethod: MethodDescriptor<LayoutRequest, ServedLayout | 
   ...layoutMethod,
   request: requestCodec,
 };
-
-/** Returns the size of a layout on the wire. */
-export function layoutBytes(layout: MethodLayout): number {
-  const writer = new ByteWriter();
-  writeLayout(layout, writer);
-  return writer.position;
-}
-
-/** Returns the shared types (`shapes`) that a method's messages refer to, directly or not. */
-function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> {
-  const shapesByIndex = new Map<number, string>();
-  const pendingTexts = [request, response ?? '', error ?? ''];
-  for (let typeText = pendingTexts.pop(); typeText !== undefined; typeText = pendingTexts.pop()) {
-    for (const [, indexDigits] of typeText.matchAll(REFERENCE_PATTERN)) {
-      const index = Number(indexDigits);
-      const shape = shapes[index];
-      if (shape === undefined || shapesByIndex.has(index)) continue;
-      shapesByIndex.set(index, shape);
-      pendingTexts.push(shape);
-    }
-  }
-  return shapesByIndex;
-}
-
-function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
-  const shapes = reachableShapes(layout);
-  writer.writeString(layout.request);
-  writer.writeString(layout.response ?? '');
-  writer.writeString(layout.error ?? '');
-  writer.writeVarint(shapes.size);
-  for (const [index, shape] of shapes) {
-    writer.writeVarint(index);
-    writer.writeString(shape);
-  }
-}
-
-/**
- * Reads a layout. Only the shapes that the method uses were sent, each with its original index, so
- * the `shapes` array may have holes.
- */
-function readLayout(reader: ByteReader): MethodLayout {
-  const request = reader.readString(MAX_LAYOUT_BYTES);
-  const response = reader.readString(MAX_LAYOUT_BYTES);
-  const error = reader.readString(MAX_LAYOUT_BYTES);
-  const shapeCount = reader.readCount(2);
-  const shapes: string[] = [];
-  for (let i = 0; i < shapeCount; i++) {
-    const index = reader.readVarint();
-    if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
-    shapes[index] = reader.readString(MAX_LAYOUT_BYTES);
-  }
-  return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
-}
-
-/**
- * Matches a reference to a shape, such as `#3`. It may also match inside a quoted name, which is
- * harmless: an unneeded shape is sent.
- */
-const REFERENCE_PATTERN = /#(\d+)/gu;
 
 /**
  * An upper bound for the size of the method's name, kind and fingerprint, which precede the layout.

@@ -28,6 +28,7 @@ import { FrameBuffer, FrameFlag, FrameType } from '../../../src/rpc/wire/frame.t
 import { ALPN, type Hello, TAKES_BULK_LANE, VERSIONS, writeHello } from '../../../src/rpc/wire/hello.ts';
 import { NO_METADATA } from '../../../src/rpc/wire/metadata.ts';
 import { writeRequestHead } from '../../../src/rpc/wire/payloads.ts';
+import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
 import { MAX_DEPTH } from '../../../src/rpc/wire/values/containers.ts';
 import { MAX_BIGINT_BYTES } from '../../../src/rpc/wire/values/numbers.ts';
 import { codeBlocks, hexBytes, missingRows, readDocument, sectionOf, tableRows } from './markdown.ts';
@@ -89,7 +90,7 @@ describe('docs/internals/protocol.md', () => {
       ['all of HELLO from a server', grouped(limits.MAX_HELLO_BYTES)],
       ['pairs of metadata', grouped(limits.MAX_METADATA_PAIRS)],
       ['method name, bytes', grouped(limits.MAX_METHOD_NAME_BYTES)],
-      ['layout of a method, bytes', grouped(limits.MAX_LAYOUT_BYTES)],
+      ['layout of a method, bytes', grouped(MAX_LAYOUT_BYTES)],
       ['metadata of a call, bytes', grouped(DEFAULT_CALL_SETTINGS.maxMetadataBytes), 'maxMetadataBytes'],
       ['text of an error, characters', grouped(limits.MAX_ERROR_MESSAGE_CHARACTERS)],
       ['details of an error, bytes', grouped(limits.MAX_ERROR_DETAILS_BYTES)],

@@ -3,9 +3,9 @@ import { afterEach, describe, it, mock } from 'node:test';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/frame.ts';
 import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/rpc/wire/method.ts';
 import { layoutMethod } from '../../../src/rpc/wire/method-layout.ts';
+import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 afterEach(() => mock.restoreAll());

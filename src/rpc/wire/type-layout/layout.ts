@@ -2,8 +2,8 @@
  * A *layout* is the schema of a type on the wire. A client and a server compare their layouts when
  * their service definitions differ, and lock files store layouts to detect breaking changes.
  *
- * This folder contains the data model of layouts, their printer and parser, and their comparison.
- * It does not encode values, and does not depend on the TypeScript compiler.
+ * This folder contains the data model of layouts, their printer and parser, their encoding, and
+ * their comparison. It does not encode values, and does not depend on the TypeScript compiler.
  */
 export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
