@@ -1,14 +1,9 @@
-import { MalformedBytesError } from '../../base/util/byte-reader.ts';
+import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
-import {
-  DEFAULT_LAYOUT_BYTES,
-  layoutBytes,
-  MAX_LAYOUT_BYTES,
-  readLayout,
-  writeLayout,
-} from './type-layout/layout-bytes.ts';
+import { DEFAULT_LAYOUT_BYTES, layoutBytes, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
 
 /**
  * A server's description of one method. A client requests it when its own fingerprint of the method
@@ -80,6 +75,36 @@ export const servedLayoutMethod: MethodDescriptor<LayoutRequest, ServedLayout | 
   ...layoutMethod,
   request: requestCodec,
 };
+
+function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
+  const shapes = reachableShapes(layout);
+  writer.writeString(layout.request);
+  writer.writeString(layout.response ?? '');
+  writer.writeString(layout.error ?? '');
+  writer.writeVarint(shapes.size);
+  for (const [index, shape] of shapes) {
+    writer.writeVarint(index);
+    writer.writeString(shape);
+  }
+}
+
+/**
+ * Reads a layout. Only the shapes that the method uses were sent, each with its original index, so
+ * the `shapes` array may have holes.
+ */
+function readLayout(reader: ByteReader): MethodLayout {
+  const request = reader.readString(MAX_LAYOUT_BYTES);
+  const response = reader.readString(MAX_LAYOUT_BYTES);
+  const error = reader.readString(MAX_LAYOUT_BYTES);
+  const shapeCount = reader.readCount(2);
+  const shapes: string[] = [];
+  for (let i = 0; i < shapeCount; i++) {
+    const index = reader.readVarint();
+    if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
+    shapes[index] = reader.readString(MAX_LAYOUT_BYTES);
+  }
+  return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
+}
 
 /**
  * An upper bound for the size of the method's name, kind and fingerprint, which precede the layout.

@@ -1,6 +1,10 @@
-import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-reader.ts';
-import { ByteWriter } from '../../../base/util/byte-writer.ts';
-import type { MethodLayout } from '../method.ts';
+/** The types of a method as text. The messages refer to `shapes` by index. */
+interface LayoutTexts {
+  readonly request: string;
+  readonly response?: string | undefined;
+  readonly error?: string | undefined;
+  readonly shapes: readonly string[];
+}
 
 /**
  * The size limit for the layout (wire schema) of a method that a server sends. 1 MiB is enough for
@@ -12,14 +16,17 @@ export const MAX_LAYOUT_BYTES = 1_048_576;
 export const DEFAULT_LAYOUT_BYTES = 65_536;
 
 /** Returns the size of a layout on the wire. */
-export function layoutBytes(layout: MethodLayout): number {
-  const writer = new ByteWriter();
-  writeLayout(layout, writer);
-  return writer.position;
+export function layoutBytes(layout: LayoutTexts): number {
+  const varintBytes = (value: number): number => Math.ceil(value.toString(2).length / 7);
+  const stringBytes = (text = ''): number => varintBytes(Buffer.byteLength(text)) + Buffer.byteLength(text);
+  const shapes = reachableShapes(layout);
+  let bytes = stringBytes(layout.request) + stringBytes(layout.response) + stringBytes(layout.error);
+  for (const [index, shape] of shapes) bytes += varintBytes(index) + stringBytes(shape);
+  return bytes + varintBytes(shapes.size);
 }
 
 /** Returns the shared types (`shapes`) that a method's messages refer to, directly or not. */
-function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> {
+export function reachableShapes({ request, response, error, shapes }: LayoutTexts): ReadonlyMap<number, string> {
   const shapesByIndex = new Map<number, string>();
   const pendingTexts = [request, response ?? '', error ?? ''];
   for (let typeText = pendingTexts.pop(); typeText !== undefined; typeText = pendingTexts.pop()) {
@@ -32,37 +39,6 @@ function reachableShapes({ request, response, error, shapes }: MethodLayout): Re
     }
   }
   return shapesByIndex;
-}
-
-/** Writes a layout with only the shapes that it uses. */
-export function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
-  const shapes = reachableShapes(layout);
-  writer.writeString(layout.request);
-  writer.writeString(layout.response ?? '');
-  writer.writeString(layout.error ?? '');
-  writer.writeVarint(shapes.size);
-  for (const [index, shape] of shapes) {
-    writer.writeVarint(index);
-    writer.writeString(shape);
-  }
-}
-
-/**
- * Reads a layout. Only the shapes that the method uses were sent, each with its original index, so
- * the `shapes` array may have holes.
- */
-export function readLayout(reader: ByteReader): MethodLayout {
-  const request = reader.readString(MAX_LAYOUT_BYTES);
-  const response = reader.readString(MAX_LAYOUT_BYTES);
-  const error = reader.readString(MAX_LAYOUT_BYTES);
-  const shapeCount = reader.readCount(2);
-  const shapes: string[] = [];
-  for (let i = 0; i < shapeCount; i++) {
-    const index = reader.readVarint();
-    if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
-    shapes[index] = reader.readString(MAX_LAYOUT_BYTES);
-  }
-  return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
 }
 
 /**
