@@ -3,7 +3,7 @@ import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
-import { DEFAULT_LAYOUT_BYTES, layoutBytes, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
+import { DEFAULT_LAYOUT_BYTES, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
 
 /**
  * A server's description of one method. A client requests it when its own fingerprint of the method
@@ -46,7 +46,7 @@ const layoutCodec: Codec<ServedLayout | undefined> = {
     if (served === undefined) return;
     writeMethod(served.method, writer);
     const { layout } = served;
-    if (layout !== undefined && layoutBytes(layout) <= MAX_LAYOUT_BYTES) writeLayout(layout, writer);
+    if (layout !== undefined) writeLayout(layout, writer);
   },
   decode(reader) {
     if (reader.remaining > MAX_LAYOUT_BYTES + MAX_HEAD_BYTES)

@@ -4,7 +4,7 @@ import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/rpc/wire/method.ts';
-import { layoutMethod } from '../../../src/rpc/wire/method-layout.ts';
+import { layoutMethod, servedLayoutMethod } from '../../../src/rpc/wire/method-layout.ts';
 import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
@@ -195,6 +195,15 @@ describe('a server asked for layouts', () => {
     ]);
   });
 
+  it('tells a layout above 64 KiB only to a client that states a higher limit', async () => {
+    const wide = `{a:${'x'.repeat(70_000)}}`;
+    const { rpc, client } = await started(version(1, { schema: { request: wide, shapes: [] } }));
+    const nameOnly = { ...layoutMethod.request, encode: (name, writer) => writer.writeString(name) };
+    const answer = await rpc.until(client.unary({ ...layoutMethod, request: nameOnly }, 'Test.m'));
+    assert.deepEqual([answer.method.name, answer.layout], ['Test.m', undefined]);
+    assert.equal((await rpc.until(client.unary(layoutMethod, 'Test.m'))).layout.request, wide);
+  });
+
   it('tells nothing of a layout above the limit', async () => {
     const wide = `{a:${'x'.repeat(MAX_LAYOUT_BYTES)}}`;
     const { rpc, client } = await started(version(1, { schema: { request: wide, shapes: [] } }));
@@ -225,7 +234,7 @@ async function started(method: Method | undefined): Promise<Started> {
   await rpc.until(server.listen('server:1'));
   const client = rpc.client();
   // Only a server reads such requests.
-  const decode = mock.method(layoutMethod.request, 'decode');
+  const decode = mock.method(servedLayoutMethod.request, 'decode');
   return { rpc, server, client, asked: () => decode.mock.callCount(), handled: () => handled };
 }
 
