@@ -2,7 +2,9 @@
 const validate = (value) => ({ value });
 
 /** A schema as TypeMap compiles it from a TypeBox type. */
-export const typeBox = (schema) => ({ '~standard': { version: 1, vendor: 'TypeMap', validate, __check: { schema } } });
+export const typeBox = (schema) => ({
+  '~standard': { version: 1, vendor: '@sinclair/typemap', validate, __check: { schema } },
+});
 
 /** A yup schema with these members, such as `fields` or `innerType`. */
 export function yup(members = {}) {

@@ -6,13 +6,20 @@ import { isRecord } from './values/containers.ts';
 import { mapItems, mapProperties, type OnRemoved, REMOVED } from './values/map-parts.ts';
 import { fitToYup, type YupSchema } from './values/yup.ts';
 
-/** Returns a function that leaves the unnamed properties out of a schema's output. */
+/**
+ * Returns a function that leaves the unnamed properties out of a schema's output.
+ * @throws Error if the schema's library keeps such properties, and does not describe the schema
+ */
 export function prunerOf(schema: DescribedSchema): (value: unknown, onRemoved: OnRemoved) => unknown {
   // TypeMap, which makes a Standard Schema of a TypeBox type, has no public way to read that type.
   const { vendor, __check } = schema['~standard'] as { vendor?: string; __check?: { schema?: JsonSchema } };
   if (vendor === 'yup') return (value, onRemoved) => fitToYup(value, schema as YupSchema, undefined, onRemoved);
   const root = vendor === 'arktype' ? (toJsonSchema(schema, 'output', ARKTYPE_OPTIONS) as JsonSchema) : __check?.schema;
-  if (root === undefined) return (value) => value;
+  if (root === undefined && vendor !== 'arktype' && vendor !== '@sinclair/typemap') return (value) => value;
+  if (root === undefined)
+    throw new Error(
+      `this schema of ${vendor} cannot be read, so properties that it does not name could be sent: use arktype 2.1.28 or later, TypeMap 0.10, or another library`,
+    );
   // Equal lists of schemas share a position, so that a recursive schema has a limited number.
   const [ids, positions] = [new Map<JsonSchema, number>(), new Map<string, JsonPosition>()];
   const positionOf: PositionOf = (schemas) => {

@@ -38,6 +38,15 @@ describe('a property that the schema does not name', () => {
   ])
     it(`is not sent in ${where}`, async () => assert.deepEqual(await received(output, around(row)), around(user)));
 
+  for (const vendor of ['arktype', '@sinclair/typemap'])
+    it(`fails the call if a schema of ${vendor} cannot be read`, async () => {
+      const output = { '~standard': { version: 1, vendor, validate: (value) => ({ value }) } };
+      const service = defineService('Users', { find: { output } });
+      const { network, client } = await startPair(service.implement({ find: () => row }).methods);
+      await assert.rejects(network.run(service.client(client).find()), { code: 'INTERNAL' });
+      assert.match(network.logs.join('\n'), /cannot be read.*use arktype 2/u);
+    });
+
   it('is not sent if only another variant of a union names it', async () => {
     const accounts = ['guest', 'admin'].map((kind) => ({ kind, hash: 'x' }));
     assert.deepEqual(await received(Account.array(), accounts), [{ kind: 'guest' }, accounts[1]]);
