@@ -5,7 +5,7 @@ import { type AnySignal, onAbort } from '../../base/util/abort.ts';
 import { type Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../../rpc/call-signal.ts';
-import type { CallOptions } from '../../rpc/channel.ts';
+import { type CallOptions, SENT_REQUEST } from '../../rpc/channel.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**
@@ -28,6 +28,8 @@ export class OwnCalls {
   hasRefused = false;
   /** Whether the program has created a client for workers. */
   hasClient = false;
+  /** The total size of the encoded requests of the calls that {@link size} counts. */
+  requestBytes = 0;
   readonly #clock: Clock;
   readonly #runningStreams = new LinkedList<StreamRef>();
   readonly #droppedStreams = new FinalizationRegistry<StreamRef>((ref) => this.endStream(ref));
@@ -64,7 +66,7 @@ export class OwnCalls {
    * Counts a call with a single response until {@link endUnary} is called. Returns false if the
    * call is not admitted, in which case the caller must call {@link refuse}.
    */
-  beginUnary(): boolean {
+  beginUnary(options: CallOptions): boolean {
     if (
       !this.#isOpen &&
       this.#streamCount === 0 &&
@@ -73,12 +75,14 @@ export class OwnCalls {
     )
       return false;
     this.#unaryCount++;
+    this.requestBytes += requestBytesOf(options);
     if (this.size === 1) this.owner.onBusy?.(true);
     return true;
   }
 
-  endUnary(): void {
+  endUnary(options: CallOptions): void {
     this.#unaryCount--;
+    this.requestBytes -= requestBytesOf(options);
     this.#recordEnd();
   }
 
@@ -103,9 +107,9 @@ export class OwnCalls {
    * Counts a stream until {@link endStream} is called. Returns undefined if the stream is not
    * admitted, in which case the caller must call {@link refuse}.
    */
-  beginStream(stream: Cancellable): StreamRef | undefined {
+  beginStream(stream: Cancellable, options: CallOptions): StreamRef | undefined {
     if (!this.#isOpen && this.#openingCount === 0) return undefined;
-    const streamRef = new StreamRef(stream);
+    const streamRef = new StreamRef(stream, requestBytesOf(options));
     this.recordRunning(streamRef);
     return streamRef;
   }
@@ -118,6 +122,7 @@ export class OwnCalls {
     ref.list?.remove(ref);
     this.#runningStreams.push(ref);
     this.#streamCount++;
+    this.requestBytes += ref.requestBytes;
     if (this.size === 1) this.owner.onBusy?.(true);
     this.#sweepLater();
   }
@@ -144,6 +149,7 @@ export class OwnCalls {
     const wasRunning = ref.list === this.#runningStreams;
     ref.list?.remove(ref);
     if (wasRunning) this.#streamCount--;
+    if (wasRunning) this.requestBytes -= ref.requestBytes;
     return wasRunning;
   }
 
@@ -225,6 +231,10 @@ export class OwnCalls {
   }
 }
 
+function requestBytesOf(options: CallOptions): number {
+  return options?.[SENT_REQUEST]?.byteLength ?? 0;
+}
+
 interface CallOwner {
   /** What error messages call the object that makes the calls: a cluster node, or a pool. */
   readonly name: 'node' | 'pool';
@@ -259,13 +269,15 @@ interface Cancellable {
  * never get a `WeakRef`, because only a full garbage collection frees the target of a `WeakRef`.
  */
 class StreamRef implements Linked<StreamRef> {
+  readonly requestBytes: number;
   strong: Cancellable | undefined;
   weak: WeakRef<Cancellable> | undefined = undefined;
   list: LinkedList<StreamRef> | undefined = undefined;
   previous: StreamRef | undefined = undefined;
   next: StreamRef | undefined = undefined;
 
-  constructor(stream: Cancellable) {
+  constructor(stream: Cancellable, requestBytes: number) {
+    this.requestBytes = requestBytes;
     this.strong = stream;
   }
 
@@ -349,7 +361,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   #beginStream(): boolean {
     this.#hasBegun = true;
     if (this.#signal?.aborted) return true;
-    this.#streamRef = this.#ownCalls.beginStream(this);
+    this.#streamRef = this.#ownCalls.beginStream(this, this.#call.options);
     if (this.#streamRef !== undefined) this.followSignal();
     return this.#streamRef !== undefined;
   }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { createPool, joinCluster } from '../../../src/cluster.ts';
-import { Client, defineService, RpcError, stream } from '../../../src/index.ts';
+import { Client, defineService, intercept, RpcError, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const rows = z.array(z.string());
@@ -37,7 +37,7 @@ async function start(via, interceptorsFor = () => []) {
     via === 'a client'
       ? new Client('worker:4001', { runtime, interceptors })
       : createPool({ seeds: ['worker:4001'], runtime }).workers.channel();
-  return { network, saved, client: Rows.client(channel), run: (promise) => network.run(promise) };
+  return { network, saved, channel, client: Rows.client(channel), run: (promise) => network.run(promise) };
 }
 
 async function collect(items) {
@@ -103,6 +103,28 @@ for (const via of ['a client', 'a pool'])
     });
   });
 
+describe('a large request of a pool', () => {
+  const text = 'x'.repeat(1_000_000);
+
+  it('is kept as it was behind many small calls', async () => {
+    const { client, run } = await start('a pool');
+    const small = Array.from({ length: 100 }, () => client.save(['small']));
+    const batch = ['a', text];
+    const call = client.save(batch);
+    batch.length = 0;
+    assert.equal((await run(Promise.all([call, ...small])))[0], 'a');
+  });
+
+  it('is kept as it was after 32 MB of other calls and streams have ended', async () => {
+    const { client, run } = await start('a pool');
+    for (let i = 0; i < 35; i++) await run(Promise.all([client.save(['', text]), collect(client.list([text]))]));
+    const batch = ['a', text];
+    const items = client.list(batch);
+    batch.length = 0;
+    assert.equal((await run(collect(items)))[0], 'a');
+  });
+});
+
 describe('the request of an intercepted call', () => {
   const waiting = (sleep) => (next) => (call) => sleep(5).then(() => next(call));
   const changing = (next) => (call) => {
@@ -113,6 +135,15 @@ describe('the request of an intercepted call', () => {
   it('may be changed in place by an interceptor that has not waited itself', async () => {
     const { client, run } = await start('a client', (sleep) => [waiting(sleep), changing]);
     assert.equal(await run(client.save(['a'])), 'changed');
+  });
+
+  it('may be changed in place by a channel of the application', async () => {
+    const { channel, run } = await start('a client');
+    const own = {
+      unary: (method, request, options) => channel.unary(method, request.fill('changed'), options),
+      stream: (...call) => channel.stream(...call),
+    };
+    assert.equal(await run(Rows.client(intercept(own, [(next) => next])).save(['a'])), 'changed');
   });
 
   it('fails the call if it changes while an interceptor waits', async () => {
