@@ -2,8 +2,8 @@ import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reade
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
-import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
-import { DEFAULT_LAYOUT_BYTES, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
+import type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './method.ts';
+import { DEFAULT_LAYOUT_BYTES, layoutBytes, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
 
 /**
  * A server's description of one method. A client requests it when its own fingerprint of the method
@@ -13,6 +13,12 @@ export interface ServedLayout {
   readonly method: HelloMethod;
   /** Absent for raw methods, and for a layout above the client's size limit. */
   readonly layout: MethodLayout | undefined;
+}
+
+/** Describes a method for a client that reads layouts of up to `maxBytes`. */
+export function toServedLayout({ name, kind, fingerprint, schema }: AnyMethod, maxBytes: number): ServedLayout {
+  const layout = schema && layoutBytes(schema) <= maxBytes ? schema : undefined;
+  return { method: { name, kind, fingerprint }, layout };
 }
 
 /** A request of `rpcnet.layout`: a method's name, and the largest layout that the client reads. */
