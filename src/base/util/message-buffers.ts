@@ -11,7 +11,9 @@ const MESSAGE_BUFFERS = new WeakSet<ArrayBufferLike>();
 /** Returns an uninitialized buffer for one message. */
 export function takeMessageBuffer(bytes: number): Buffer {
   if (bytes < MIN_REUSED_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  const index = spareBuffers.findLastIndex(({ byteLength }) => byteLength >= bytes && byteLength <= bytes * 1.125);
+  const index = spareBuffers.findLastIndex(
+    ({ byteLength: size }) => size >= bytes && size <= bytes * MAX_SPARE_OVERSIZE,
+  );
   const [spare] = index < 0 ? [] : spareBuffers.splice(index, 1);
   spareBytes -= spare?.byteLength ?? 0;
   // A codec may return a view, whose `buffer` must not show the end of an earlier message.
@@ -37,3 +39,5 @@ export function reuseInput({ bytes, copiedBytes, hasLentView }: ByteReader): voi
 const MIN_REUSED_BYTES = 16_384;
 const MAX_SPARE_BYTES = 8_388_608;
 const MAX_SPARE_BUFFERS = 32;
+/** A reused buffer is at most this many times as large as its message. */
+export const MAX_SPARE_OVERSIZE = 1.125;

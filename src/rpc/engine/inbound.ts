@@ -1,4 +1,5 @@
 import type { RpcError } from '../../base/errors/rpc-error.ts';
+import { MAX_SPARE_OVERSIZE } from '../../base/util/message-buffers.ts';
 import { type Frame, MESSAGE_CHARGE_BYTES } from '../wire/frame.ts';
 import type { FrameLane } from './lane.ts';
 import type { Compactable, ReceiveCredit } from './receive-credit.ts';
@@ -433,8 +434,8 @@ function isMostlyRead({ bytes, bounds, readIndex }: MessageSegment): boolean {
 }
 
 /**
- * Returns whether a segment is a single large message whose buffer is no larger than the
- * flow-control credit that the message has used. Copying such a message would free no memory. A
+ * Returns whether a segment is a single large message whose buffer is hardly larger than the
+ * flow-control credit that the message has used. Copying such a message would free little memory. A
  * message that was reassembled from several frames is of this kind, so it keeps its buffer.
  */
 function fillsItsBuffer({ bytes, bounds }: MessageSegment): boolean {
@@ -442,7 +443,7 @@ function fillsItsBuffer({ bytes, bounds }: MessageSegment): boolean {
   return (
     bounds.length === NUMBERS_PER_MESSAGE &&
     messageBytes >= MERGE_BELOW_BYTES &&
-    bytes.buffer.byteLength <= messageBytes + MESSAGE_CHARGE_BYTES
+    bytes.buffer.byteLength / MAX_SPARE_OVERSIZE <= messageBytes + MESSAGE_CHARGE_BYTES
   );
 }
 

@@ -293,7 +293,7 @@ test('U+FFFD that was sent comes back and is not taken for damage', () => {
   }
 });
 
-test('short bytes are a copy, long ones a view of what was received', () => {
+test('short and long bytes have a buffer that holds exactly their bytes', () => {
   const decode = (length: number): { readonly result: Uint8Array; readonly input: Buffer } => {
     const writer = new ByteWriter();
     shapeStoreMethods.bytes.response.encode(new Uint8Array(length).fill(7), writer);
@@ -302,6 +302,5 @@ test('short bytes are a copy, long ones a view of what was received', () => {
   };
   const short = decode(1023);
   const long = decode(1024);
-  assert.notEqual(short.result.buffer, short.input.buffer);
-  assert.equal(long.result.buffer, long.input.buffer);
+  assert.deepEqual([short.result.buffer.byteLength, long.result.buffer.byteLength], [1023, 1024]);
 });
