@@ -37,6 +37,8 @@ export async function runGenerate(args: readonly string[], environment: Generate
   const command = createGenerateCommand().action(async (flags: GenerateFlags) => {
     const report = new Report(environment, flags.json === true, environment.color === true ? 'color' : 'plain');
     try {
+      if (flags.accept !== undefined && flags.checkBreaking === undefined)
+        throw new RpcError('INVALID_ARGUMENT', '--accept has no effect without --check-breaking: add that flag');
       exitCode = await (flags.watch === true
         ? watchAndGenerate(flags, environment, report)
         : generateOnce(flags, environment.cwd, report));
@@ -55,6 +57,7 @@ interface GenerateFlags {
   readonly config?: string;
   /** The git revision to compare with, or `true` to compare with the lock files. */
   readonly checkBreaking?: string | true;
+  readonly accept?: readonly string[];
   readonly watch?: true;
   readonly json?: true;
 }
@@ -99,6 +102,7 @@ export function createGenerateCommand(): Command {
         'write nothing; fail if a change since a git revision (default: since the lock files) breaks existing programs',
       ).conflicts(['watch', 'prune', 'check']),
     )
+    .option('--accept <name...>', 'let --check-breaking pass these intended changes, named as it prints them')
     .option('--prune', 'delete files that are no longer generated')
     .option('-w, --watch', 'generate again after every change, until interrupted')
     .option('--json', 'print each result as one line of JSON');
@@ -106,10 +110,10 @@ export function createGenerateCommand(): Command {
 
 async function generateOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
   const { options } = await optionsFor(flags, cwd);
-  const { checkBreaking: against } = flags;
+  const { checkBreaking: against, accept } = flags;
   if (against === undefined)
     return report.generated(await generate(options), options.check === true ? 'check' : 'once');
-  return report.changes(await checkBreaking({ ...options, ...(against === true ? {} : { against }) }));
+  return report.changes(await checkBreaking({ ...options, accept, ...(against === true ? {} : { against }) }));
 }
 
 async function watchAndGenerate(
@@ -182,12 +186,17 @@ class Report {
   }
 
   changes(result: CheckBreakingResult): number {
-    const { diagnostics, changes, isBreaking } = result;
+    const { diagnostics, changes, isBreaking, unmatched } = result;
     return this.#finishReport(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
-      if (isBreaking)
-        printError(pluralize(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
+      for (const name of unmatched)
+        printError(printable(`warning: --accept ${shellQuote(name)} matches no breaking change: correct or remove it`));
+      const names = changes.filter(({ verdict }) => verdict === 'breaking').map(({ name }) => shellQuote(name));
+      if (isBreaking) {
+        printError(printable(`if that is intended, add: --accept ${[...new Set(names)].join(' ')}`));
+        printError(pluralize(names.length, 'breaking change'));
+      } else if (changes.some(({ verdict }) => verdict === 'accepted')) print('all breaking changes are accepted');
       else print(changes.length === 0 ? 'no changes' : 'no breaking changes');
     });
   }
@@ -239,6 +248,10 @@ class Report {
     if (written.length + removed.length === 0)
       print(isAgain ? 'no errors, nothing to write' : `${pluralize(files.length, 'generated file')} up to date`);
   }
+}
+
+function shellQuote(text: string): string {
+  return `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 function pluralize(count: number, noun: string): string {

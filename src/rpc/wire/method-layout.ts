@@ -1,8 +1,9 @@
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
-import { MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
+import { MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
-import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
+import type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './method.ts';
+import { DEFAULT_LAYOUT_BYTES, layoutBytes, MAX_LAYOUT_BYTES, reachableShapes } from './type-layout/layout-bytes.ts';
 
 /**
  * A server's description of one method. A client requests it when its own fingerprint of the method
@@ -10,13 +11,36 @@ import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
  */
 export interface ServedLayout {
   readonly method: HelloMethod;
-  /** Absent for raw methods, and for a layout above {@link MAX_LAYOUT_BYTES}. */
+  /** Absent for raw methods, and for a layout above the client's size limit. */
   readonly layout: MethodLayout | undefined;
 }
 
+/** Describes a method for a client that reads layouts of up to `maxBytes`. */
+export function toServedLayout({ name, kind, fingerprint, schema }: AnyMethod, maxBytes: number): ServedLayout {
+  const layout = schema && layoutBytes(schema) <= maxBytes ? schema : undefined;
+  return { method: { name, kind, fingerprint }, layout };
+}
+
+/** A request of `rpcnet.layout`: a method's name, and the largest layout that the client reads. */
+export interface LayoutRequest {
+  readonly name: string;
+  readonly maxBytes: number;
+}
+
+const requestCodec: Codec<LayoutRequest> = {
+  encode({ name, maxBytes }, writer) {
+    writer.writeString(name);
+    writer.writeVarint(maxBytes);
+  },
+  decode: (reader) => ({
+    name: reader.readString(MAX_METHOD_NAME_BYTES),
+    maxBytes: reader.remaining === 0 ? DEFAULT_LAYOUT_BYTES : Math.min(reader.readVarint(), MAX_LAYOUT_BYTES),
+  }),
+};
+
 const nameCodec: Codec<string> = {
-  encode: (name, writer) => writer.writeString(name),
-  decode: (reader) => reader.readString(MAX_METHOD_NAME_BYTES),
+  encode: (name, writer) => requestCodec.encode({ name, maxBytes: MAX_LAYOUT_BYTES }, writer),
+  decode: (reader) => (requestCodec.decode(reader) as LayoutRequest).name,
 };
 
 /**
@@ -52,32 +76,14 @@ export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = 
   idempotent: true,
 };
 
-/**
- * Returns the shared types (`shapes`) that a method's messages refer to, directly or indirectly.
- * Returns undefined if their total size exceeds {@link MAX_LAYOUT_BYTES}.
- */
-function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> | undefined {
-  const shapesByIndex = new Map<number, string>();
-  let totalBytes = 0;
-  const pendingTexts = [request, response ?? '', error ?? ''];
-  for (let typeText = pendingTexts.pop(); typeText !== undefined; typeText = pendingTexts.pop()) {
-    totalBytes += typeText.length;
-    if (totalBytes > MAX_LAYOUT_BYTES) return undefined;
-    for (const [, indexDigits] of typeText.matchAll(REFERENCE_PATTERN)) {
-      const index = Number(indexDigits);
-      const shape = shapes[index];
-      if (shape === undefined || shapesByIndex.has(index)) continue;
-      shapesByIndex.set(index, shape);
-      pendingTexts.push(shape);
-    }
-  }
-  return shapesByIndex;
-}
+/** {@link layoutMethod} as a server registers it, with the client's size limit in the request. */
+export const servedLayoutMethod: MethodDescriptor<LayoutRequest, ServedLayout | undefined> = {
+  ...layoutMethod,
+  request: requestCodec,
+};
 
 function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
-  const startPosition = writer.position;
   const shapes = reachableShapes(layout);
-  if (shapes === undefined) return;
   writer.writeString(layout.request);
   writer.writeString(layout.response ?? '');
   writer.writeString(layout.error ?? '');
@@ -86,9 +92,6 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
     writer.writeVarint(index);
     writer.writeString(shape);
   }
-  // Check the size again in bytes. `reachableShapes` counted UTF-16 code units, and characters
-  // outside ASCII take more than one byte.
-  if (writer.position - startPosition > MAX_LAYOUT_BYTES) writer.position = startPosition;
 }
 
 /**
@@ -96,24 +99,18 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
  * the `shapes` array may have holes.
  */
 function readLayout(reader: ByteReader): MethodLayout {
-  const request = reader.readString();
-  const response = reader.readString();
-  const error = reader.readString();
+  const request = reader.readString(MAX_LAYOUT_BYTES);
+  const response = reader.readString(MAX_LAYOUT_BYTES);
+  const error = reader.readString(MAX_LAYOUT_BYTES);
   const shapeCount = reader.readCount(2);
   const shapes: string[] = [];
   for (let i = 0; i < shapeCount; i++) {
     const index = reader.readVarint();
     if (index >= MAX_LAYOUT_BYTES) throw new MalformedBytesError(`a layout has no shape ${index}`);
-    shapes[index] = reader.readString();
+    shapes[index] = reader.readString(MAX_LAYOUT_BYTES);
   }
   return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
 }
-
-/**
- * Matches a reference to a shape, such as `#3`. It may also match inside a quoted name, which is
- * harmless: an unneeded shape is sent.
- */
-const REFERENCE_PATTERN = /#(\d+)/gu;
 
 /**
  * An upper bound for the size of the method's name, kind and fingerprint, which precede the layout.

@@ -145,12 +145,11 @@ describe('a union with a member that has fewer properties', async () => {
     assert.deepEqual(send(next, { type: 'a', name: 5 }, old), { type: 'a' });
   });
 
-  it('warns if Omit cannot leave a property out', () => {
+  it('refuses an Omit that cannot leave a property out', () => {
     const definition = `import type { Service } from 'rpcnet';\n${returning("Omit<{ password: string; [key: string]: string }, 'password'>")}`;
-    assert.match(
-      generateFromText({ 'test.rpc.ts': definition }).warnings[0].message,
-      /does not keep 'password' from being sent/u,
-    );
+    const [{ message, hint }] = generateFromText({ 'test.rpc.ts': definition }).diagnostics;
+    assert.match(message, /does not keep 'password' from being sent/u);
+    assert.match(hint, /with Pick/u);
   });
 });
 
@@ -197,7 +196,10 @@ describe('a change of a type without a compact layout', () => {
       '{ a: 2 } | { a: 1; from: 1; to?: 2 } | { b: 1 }',
       ['compatible'],
     ],
-    ['{ a: 1 } | { a: 1; from: 1 }', '{ a: 1 } | { a: 1; from: 1 } | { a: 1; from: 1; to: 2 }', ['compatible']],
+    ['{ a: 1 } | { a: 1; from: 1 }', '{ a: 1 } | { a: 1; from: 1 } | { a: 1; from: 1; to: 2 }', ['breaking']],
+    ['{ a: 1 } | { b: 1 }', '{ a: 1 } | { b: 1 } | { c: 1 }', ['compatible']],
+    ["{ a: string } | { a: 'x'; b: 1 }", "{ a: string } | { a: 'x' | 'y'; b: 1 }", ['breaking']],
+    ["{ c: string } | { a: 'x'; b: 1 }", "{ c: string } | { a: 'x' | 'y'; b: 1 }", ['compatible']],
     ['{ a: 1 } | { a: 1; from: 1; to: 2 }', '{ a: 1; from?: 1 } | { a: 1; from: 1; to: 2 }', []],
     ['string | T[]', 'string | number | T[]', ['compatible']],
     ['{ id: string; [key: string]: unknown }', '{ id: string; name: string; [key: string]: unknown }', ['breaking']],

@@ -3,9 +3,9 @@ import { afterEach, describe, it, mock } from 'node:test';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/frame.ts';
 import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/rpc/wire/method.ts';
-import { layoutMethod } from '../../../src/rpc/wire/method-layout.ts';
+import { layoutMethod, servedLayoutMethod } from '../../../src/rpc/wire/method-layout.ts';
+import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 afterEach(() => mock.restoreAll());
@@ -178,6 +178,13 @@ describe('a server asked for layouts', () => {
     await assert.rejects(rpc.until(client.unary(layoutMethod, 'x'.repeat(257))), refusal);
   });
 
+  it('tells a layout with a single type above 64 KiB', async () => {
+    const wide = `{a:${'x'.repeat(70_000)}}`;
+    const { rpc, client } = await started(version(1, { schema: { request: '#0', response: wide, shapes: [wide] } }));
+    const { layout } = await rpc.until(client.unary(layoutMethod, 'Test.m'));
+    assert.deepEqual([layout.response, layout.shapes[0]], [wide, wide]);
+  });
+
   it('tells only the shapes that the method needs', async () => {
     const shapes = ['{b:#2}', '{unused:string}', '{id:number}'];
     const { rpc, client } = await started(version(1, { schema: { request: '{a:list(#0)}', shapes } }));
@@ -186,6 +193,15 @@ describe('a server asked for layouts', () => {
       ['0', '{b:#2}'],
       ['2', '{id:number}'],
     ]);
+  });
+
+  it('tells a layout above 64 KiB only to a client that states a higher limit', async () => {
+    const wide = `{a:${'x'.repeat(70_000)}}`;
+    const { rpc, client } = await started(version(1, { schema: { request: wide, shapes: [] } }));
+    const nameOnly = { ...layoutMethod.request, encode: (name, writer) => writer.writeString(name) };
+    const answer = await rpc.until(client.unary({ ...layoutMethod, request: nameOnly }, 'Test.m'));
+    assert.deepEqual([answer.method.name, answer.layout], ['Test.m', undefined]);
+    assert.equal((await rpc.until(client.unary(layoutMethod, 'Test.m'))).layout.request, wide);
   });
 
   it('tells nothing of a layout above the limit', async () => {
@@ -218,7 +234,7 @@ async function started(method: Method | undefined): Promise<Started> {
   await rpc.until(server.listen('server:1'));
   const client = rpc.client();
   // Only a server reads such requests.
-  const decode = mock.method(layoutMethod.request, 'decode');
+  const decode = mock.method(servedLayoutMethod.request, 'decode');
   return { rpc, server, client, asked: () => decode.mock.callCount(), handled: () => handled };
 }
 

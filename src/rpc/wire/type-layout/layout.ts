@@ -2,8 +2,8 @@
  * A *layout* is the schema of a type on the wire. A client and a server compare their layouts when
  * their service definitions differ, and lock files store layouts to detect breaking changes.
  *
- * This folder contains the data model of layouts, their printer and parser, and their comparison.
- * It does not encode values, and does not depend on the TypeScript compiler.
+ * This folder contains the data model of layouts, their printer and parser, their encoding, and
+ * their comparison. It does not encode values, and does not depend on the TypeScript compiler.
  */
 export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
@@ -78,6 +78,12 @@ export type LayoutLiteral = string | number | boolean | bigint;
 
 /** The table of named types in which references are looked up. */
 export type LayoutTypes = ReadonlyMap<string, LayoutType>;
+
+/** A type, together with the table in which its references are looked up. */
+export interface TypeInTable {
+  readonly type: LayoutType;
+  readonly types: LayoutTypes;
+}
 
 /** Everything that two programs must agree on for a method, except its name. */
 export interface MethodSchema {
