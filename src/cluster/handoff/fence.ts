@@ -7,7 +7,7 @@ import type { PeerTable } from './peer-table.ts';
  * (rule 5). While the fence is `closed`, calls are held for `MAX_WAIT_MS` and refused after that,
  * and the worker releases no key to a new worker.
  * ```
- * open   -> closed    the worker reaches no majority of the nodes
+ * open   -> closed    the worker reaches no majority, and has not outlived all lost nodes
  * closed -> lifted    all other workers have responded, and the worker hears another node; or
  *                     MAX_WAIT_MS has passed, and the nodes were lost one after another
  *        -> readOnly  MAX_WAIT_MS has passed, and the node has `readOnlyWithoutQuorum`
@@ -67,10 +67,12 @@ export class Fence {
     this.#countOutlivedNodes(lostCount, now);
     this.#view = view;
     if (quorum === 'majority') return this.#open(now);
-    if (
+    // Graceful leaves can end a majority without a new loss, and are no sign of a partition.
+    const hasOutlivedAllLosses = lostCount > 0 && lostCount === this.#outlivedCount;
+    const mayBeCutOff =
       state.kind === 'open' ||
-      (state.kind === 'lifted' && (isNewlyAlone || hasLostHalf(lostCount - state.toleratedLostCount, respondingCount)))
-    )
+      (state.kind === 'lifted' && (isNewlyAlone || hasLostHalf(lostCount - state.toleratedLostCount, respondingCount)));
+    if (mayBeCutOff && !hasOutlivedAllLosses)
       this.#state = { kind: 'closed', ...this.#startContactCheck(workers, now), stage: 'checking' };
     // The worker has no majority, but serves calls because all other workers have responded. If
     // many other nodes have died, their failures are noticed one by one. Check the workers again

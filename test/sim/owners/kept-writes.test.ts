@@ -143,6 +143,27 @@ describe('the survivor of most nodes', () => {
     assert.equal(await outcomesAt(rooms, 'g1'), 'e');
   });
 
+  it('keeps its state if the others leave gracefully, long after a crash', async () => {
+    const rooms = await settled('abcd', { saveMs: 5 });
+    for (const nodeId of 'cd') rooms.kill(nodeId, 'crash');
+    await rooms.network.advance(60_000);
+    await rooms.run(rooms.writeAll());
+    for (const nodeId of ['b', 'g1']) await rooms.run(rooms.stop(nodeId));
+    await rooms.network.advance(5_000);
+    assert.deepEqual([await outcomesAt(rooms, 'a'), rooms.toldStale], ['a', []]);
+  });
+
+  it('is fenced by a partition that follows a crash and graceful leaves', async () => {
+    const rooms = await settled('abcdefh');
+    for (const nodeId of 'efh') rooms.kill(nodeId, 'crash');
+    await rooms.network.advance(60_000);
+    for (const nodeId of 'cd') await rooms.run(rooms.stop(nodeId));
+    await rooms.network.advance(5_000);
+    rooms.cut(['b']);
+    await rooms.network.advance(60_000);
+    assert.equal(await outcomesAt(rooms, 'b'), 'UNAVAILABLE');
+  });
+
   const repairs = {
     'it forgets them': (rooms) => rooms.nodes.get('a').cluster.forgetMissingNodes(),
     'as many new nodes start': (rooms) => Promise.all([...'xyz'].map((nodeId) => rooms.node(nodeId))),
