@@ -6,7 +6,7 @@ import { joinCluster } from 'rpcnet/cluster';
 import { CacheClient, cacheService } from './generated/cache/index.ts';
 
 const { NAME = `peer-${process.pid}`, CERT_DIR = 'certs', LISTEN = '127.0.0.1:0', PORT = '0' } = process.env;
-// Two seeds, because a sole seed that restarts begins a new cluster, and owns every key until the others find it.
+// Two seeds, because a sole seed that restarts begins a new cluster, and serves no keys until the others find it.
 const { SEED = '127.0.0.1:4001,127.0.0.1:4002' } = process.env;
 
 const entries = new Map<string, string>();

@@ -34,7 +34,7 @@ describe('a client that dials pay.example', () => {
       const laptop = await issue('laptop', { by });
       await assert.rejects(call(laptop), {
         code: 'UNAUTHENTICATED',
-        message: /not valid for "pay\.example".*set serverName.*localhost.*--host pay\.example/,
+        message: /not valid for "pay\.example".*set serverName.*localhost.*certs --ca \S+ --host pay\.example --out/,
       });
       assert.equal(await call(laptop, { serverName: 'localhost' }), 'anonymous');
     });
