@@ -23,8 +23,9 @@ import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { isActive, type Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
 import { type CallRate, outgoingRatesBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
-import { withGatewayFailures } from '../../observability/monitoring/model-servers.ts';
+import { withGatewayFailures, withoutReplacedSidecars } from '../../observability/monitoring/model-servers.ts';
 import {
+  ejectedMethods,
   ejectedWorkers,
   ejectionReasons,
   type ServiceRate,
@@ -182,8 +183,8 @@ interface StatFlags extends ClusterFlags {
 function statCommand(): Command {
   const jsonShapeHelp =
     '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
-    '"failedShare","failedRequestShare"}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
-    '"avoided":[{"nodeId","by","reasons"}]}';
+    '"failedShare","failedRequestShare","callerFaults":{"perSecond","share"}}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
+    '"avoided":[{"nodeId","by","reasons","methods"}],"missing":[{"nodeId","state"}]}';
   return operatorCommand<StatFlags>('stat', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
     let previousSample = await sampleCluster(client, options, flags.node);
     do {
@@ -213,8 +214,10 @@ some nodes have a capacity for a service, only those count as its workers. A
 worker that is too busy to respond is shown with the capacity in its tags and
 the calls that others have sent it.
 
-Workers that callers avoid are listed last, and their free slots do not count.
-Only the callers know that, so --node with a worker's name does not show it.
+The last lines name the services whose calls fail for their callers, the nodes
+that have failed or do not answer, and the workers that callers avoid, whose free
+slots do not count. --node with a worker's name does not show what only callers
+know.
 
 FIRST ITEM includes waiting, and covers each caller's last 100 streams within
 five minutes. Without a cluster client, it is measured at the servers.
@@ -235,11 +238,13 @@ interface ClusterStatistics {
   readonly services: readonly ServiceRate[];
   readonly methods: readonly CallRate[];
   readonly avoided: readonly AvoidedWorker[];
+  /** The nodes that sent no report, although they have not left. */
+  readonly missing: readonly Pick<NodeStatus, 'nodeId' | 'state'>[];
 }
 
 /**
  * Fetches the call counters of all active nodes, or of the node `only`. When all nodes are queried,
- * unresponsive ones are skipped; `rpcnet cluster check` lists those.
+ * unresponsive ones are skipped.
  */
 async function sampleCluster(client: Client, options: CallOptions, only: string | undefined): Promise<ClusterSample> {
   const status = await client.unary(viewMethod, '', options);
@@ -285,6 +290,9 @@ function statisticsBetween(before: ClusterSample, { nodes, reports }: ClusterSam
       .flatMap(([first, last]) => ratesBetween(first, last, addGatewayFailures))
       .filter(({ method }) => method.includes(wanted)),
     avoided: avoidedWorkers(servicesByNode),
+    missing: withoutReplacedSidecars(nodes)
+      .filter(({ nodeId, state }) => state !== 'left' && !reported.has(nodeId))
+      .map(({ nodeId, state }) => ({ nodeId, state })),
   };
 }
 
@@ -292,26 +300,41 @@ interface AvoidedWorker {
   readonly nodeId: string;
   readonly by: readonly string[];
   readonly reasons: readonly Reason[];
+  readonly methods: readonly string[];
 }
 
 function avoidedWorkers(servicesByNode: Parameters<typeof ejectedWorkers>[0]): AvoidedWorker[] {
   const reasons = ejectionReasons(servicesByNode);
+  const methods = ejectedMethods(servicesByNode);
   return [...ejectedWorkers(servicesByNode)].map(([nodeId, by]) => ({
     nodeId,
     by,
     reasons: reasons.get(nodeId) ?? [],
+    methods: methods.get(nodeId) ?? [],
   }));
 }
 
-function statText({ services, methods, avoided }: ClusterStatistics): string {
-  const hasWaitingCalls = services.some(({ waitingCalls }) => waitingCalls > 0);
-  const noCallsText = `${hasWaitingCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
+function statText({ services, methods, avoided, missing }: ClusterStatistics): string {
+  const hasCalls = services.some(({ waitingCalls, callerFaults }) => waitingCalls > 0 || callerFaults);
+  const problems = [
+    ...services.flatMap(({ name, callerFaults: faults }) =>
+      faults
+        ? `${(100 * faults.share).toFixed(1)} % of the calls of ${name} fail for their callers (${faults.perSecond.toFixed(1)}/s)`
+        : [],
+    ),
+    ...missing.map(({ nodeId, state }) => `${nodeId} ${state === 'failed' ? 'has failed' : 'does not answer'}`),
+  ];
+  const noCallsText = `${hasCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
   return [
     ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
     ...(methods.length === 0 ? [noCallsText] : tableLines(rateRows(methods), paintForOutput)),
-    ...(avoided.length === 0 ? [] : ['']),
-    ...avoided.flatMap(({ nodeId, by, reasons }) => [
-      paintForOutput(lineText(`${nodeId} is avoided by ${by.join(', ')}`), 'warning'),
+    ...(problems.length + avoided.length === 0 ? [] : ['']),
+    ...problems.map((problem) => paintForOutput(lineText(problem), 'bad')),
+    ...avoided.flatMap(({ nodeId, by, reasons, methods: names }) => [
+      paintForOutput(
+        lineText(`${nodeId} is avoided by ${by.join(', ')}${names.length > 0 ? ` for ${names.join(', ')}` : ''}`),
+        'warning',
+      ),
       ...reasons.map((reason) => `  ${reason}: ${REASONS[reason]}`),
     ]),
   ].join('\n');

@@ -3,6 +3,8 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import type { CallOptions, Channel } from '../../rpc/channel.ts';
 import type { Interceptor } from '../../rpc/intercepted-call.ts';
 import { intercept } from '../../rpc/interceptors.ts';
+import type { CallStatus } from '../../rpc/meters/call-meter.ts';
+import { isCallerFault } from '../../rpc/meters/call-outcomes.ts';
 import type { CallsAtWorker, EjectedWorkers, FirstItems } from '../../rpc/meters/service-meter.ts';
 import { isInternal } from '../../rpc/observed-calls.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
@@ -69,6 +71,7 @@ export class CallTelemetry {
         name: serviceOf(method),
         avoided: ejected.map(({ nodeId }) => nodeId),
         avoidedFor: ejected.map(({ reason }) => reason ?? null),
+        avoidedMethods: ejected.map(() => [method]),
       }));
     host.meters.serviceMeters.avoided.add(this.#getEjectedWorkers);
     host.meters.serviceMeters.callers.add(atWorkers);
@@ -93,8 +96,10 @@ export class CallTelemetry {
     call: TCall,
     run: (call: TCall, watcher: CallWatcher) => AsyncIterableIterator<T>,
   ): AsyncIterableIterator<T> {
+    // A caller that opens the attempts itself judges their results, and so counts its own outcomes.
+    const onEnd = 'open' in call ? undefined : (status: CallStatus) => this.countOutcome(call.method, status);
     const runCounted = (call: TCall): AsyncIterableIterator<T> =>
-      this.#ownCalls.stream((watcher) => run(call, watcher), call);
+      this.#ownCalls.stream((watcher) => run(call, watcher), call, onEnd);
     const items = this.#tracers.length === 0 ? runCounted(call) : this.#tracedStream(call, runCounted);
     const { runtime } = this.#host;
     const { isCounting, serviceMeters } = this.#host.meters;
@@ -121,6 +126,11 @@ export class CallTelemetry {
       endOwnWait?.();
       for (const endSpan of endSpans) endSpan();
     };
+  }
+
+  /** Counts the result that the application gets, after all attempts and resumptions. */
+  countOutcome({ name }: AnyMethod, status: CallStatus): void {
+    this.#host.meters.serviceMeters.countOutcome(name, status !== 'OK' && isCallerFault(status));
   }
 
   close(): void {

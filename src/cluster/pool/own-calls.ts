@@ -6,6 +6,7 @@ import { type Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../../rpc/call-signal.ts';
 import { type CallOptions, SENT_REQUEST } from '../../rpc/channel.ts';
+import type { CallStatus } from '../../rpc/meters/call-meter.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**
@@ -97,10 +98,15 @@ export class OwnCalls {
 
   /**
    * Wraps the iterator that `open` returns, so that the stream is counted while it is being read.
-   * That iterator must not start its call before the first read.
+   * That iterator must not start its call before the first read. `onEnd` is called once, when the
+   * reader reaches the end, gets an error or leaves.
    */
-  stream<T>(open: (watcher: CallWatcher) => AsyncIterator<T>, call: StreamCall): AsyncIterableIterator<T> {
-    return new OwnStream(open, this, call);
+  stream<T>(
+    open: (watcher: CallWatcher) => AsyncIterator<T>,
+    call: StreamCall,
+    onEnd?: EndListener,
+  ): AsyncIterableIterator<T> {
+    return new OwnStream(open, this, { method: call.method, options: call.options, onEnd });
   }
 
   /**
@@ -293,11 +299,14 @@ interface StreamCall {
   readonly options: CallOptions;
 }
 
+type EndListener = (status: CallStatus) => void;
+
 /** A stream that tells {@link OwnCalls} when it begins and ends. */
 class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #itemIterator: AsyncIterator<T>;
   readonly #ownCalls: OwnCalls;
   readonly #call: StreamCall;
+  #onEnd: EndListener | undefined;
   #hasBegun = false;
   #streamRef: StreamRef | undefined;
   #pendingReads = 0;
@@ -306,10 +315,15 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #signal: AnySignal | undefined;
   #removeAbortListener: (() => void) | undefined;
 
-  constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, call: StreamCall) {
+  constructor(
+    open: (watcher: CallWatcher) => AsyncIterator<T>,
+    calls: OwnCalls,
+    call: StreamCall & { readonly onEnd: EndListener | undefined },
+  ) {
     super();
     this.#ownCalls = calls;
     this.#call = call;
+    this.#onEnd = call.onEnd;
     this.#signal = signalOf(call.options);
     this.#itemIterator = open(this);
   }
@@ -342,6 +356,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   }
 
   return(): Promise<IteratorResult<T>> {
+    if (this.#hasBegun) this.#reportEnd('CANCELLED');
     this.#hasBegun = true;
     this.#endStream();
     return this.#itemIterator.return?.() ?? Promise.resolve(DONE);
@@ -376,6 +391,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
     this.#pendingReads--;
     if (!result.done) return result;
+    this.#reportEnd('OK');
     this.#endStream();
     if (!this.#isCancelled) return result;
     this.#isCancelled = false;
@@ -388,9 +404,15 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
 
   readonly #onFailure = (error: unknown): never => {
     this.#pendingReads--;
+    this.#reportEnd(RpcError.from(error).code);
     this.#endStream();
     throw error;
   };
+
+  #reportEnd(status: CallStatus): void {
+    this.#onEnd?.(status);
+    this.#onEnd = undefined;
+  }
 
   #endStream(): void {
     this.#removeAbortListener?.();

@@ -49,8 +49,8 @@ export function charts(history, pointedAtMs, point) {
     <section class="chart">
       <h2>Time taken ${ageLabel}</h2>
       ${
-        shownMoment.callsPerSecond === 0
-          ? html`<p>${unfinishedCallsText(shownMoment) === '' ? 'no calls' : 'no call has ended recently'}</p>`
+        shownMoment.callsPerSecond === 0 || (shownMoment.p99Ms === 0 && shownMoment.faultShare === 1)
+          ? html`<p>${shownMoment.callsPerSecond === 0 && unfinishedCallsText(shownMoment) === '' ? 'no calls' : 'no call was served recently'}</p>`
           : html`<p><b>${msText(shownMoment.p50Ms)}</b> <span class="calls">p50</span> <b>${msText(shownMoment.p99Ms)}</b> <span class="slow">p99</span></p>`
       }
       ${plot(

@@ -41,6 +41,7 @@ export class FlowCanvas {
   #drawnAt = 0;
   #linesDrawnAt = 0;
   #areLinesDone = false;
+  #isStill = false;
   #reducedMotionQuery = matchMedia('(prefers-reduced-motion: reduce)');
 
   /** @param {HTMLElement} element contains two canvases, one for the lines and one for the dots */
@@ -57,8 +58,10 @@ export class FlowCanvas {
   /**
    * @param {readonly Route[]} routes
    * @param {{ width: number, height: number }} size
+   * @param {boolean} isStill whether to leave out the dots, which would suggest live calls
    */
-  show(routes, size) {
+  show(routes, size, isStill) {
+    this.#isStill = isStill;
     for (const { canvas } of [this.#lineContext, this.#dotContext]) resizeCanvas(canvas, size);
     const previousLines = this.#lines;
     this.#lines = new Map(
@@ -94,7 +97,7 @@ export class FlowCanvas {
   /** @param {number} now */
   #draw(now) {
     this.#animationFrameId = 0;
-    const isMotionReduced = this.#reducedMotionQuery.matches;
+    const isMotionReduced = this.#isStill || this.#reducedMotionQuery.matches;
     if (!this.#areLinesDone && (isMotionReduced || now - this.#linesDrawnAt > LINE_REDRAW_INTERVAL_MS)) {
       const elapsedMs = isMotionReduced ? Number.POSITIVE_INFINITY : now - this.#linesDrawnAt;
       this.#linesDrawnAt = now;
@@ -124,7 +127,7 @@ export class FlowCanvas {
     }
   }
 
-  /** @param {number | undefined} elapsedMs undefined if the user prefers reduced motion */
+  /** @param {number | undefined} elapsedMs undefined if nothing may move */
   #drawDots(elapsedMs) {
     const { calls, failures } = clearCanvas(this.#dotContext);
     if (elapsedMs === undefined) return;

@@ -9,9 +9,10 @@ import { methodTable } from './tables.js';
  *
  * @param {Overview} overview
  * @param {string} nodeId
- * @param {(nodeId: string) => void} select switches to another node; an empty id closes the panel
+ * @param {{ select: (nodeId: string) => void, notice: unknown }} options `select` switches to
+ * another node, and an empty id closes the panel. `notice` is set while the figures are old.
  */
-export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
+export function nodeDetails({ nodes, flows, isLarge }, nodeId, { select, notice }) {
   const node = nodes.find((each) => each.nodeId === nodeId);
   const labelsByNodeId = new Map(nodes.map((each) => [each.nodeId, each.label]));
   const nodeLink = (/** @type {string} */ other) =>
@@ -21,7 +22,8 @@ export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
   const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && closeDetails();
   return html`<aside class="details" aria-label=${`Details of ${label}`} tabindex="-1" @keydown=${onKey}>
     <header><h2>${label}</h2><button class="close" aria-label="Close" @click=${closeDetails}>×</button></header>
-    ${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : detailsContent(node, isLarge ? [] : flows, nodeLink)}
+    ${notice}
+    <div class=${notice ? 'stale' : ''}>${node === undefined ? html`<p class="hint">The cluster has forgotten this node.</p>` : detailsContent(node, isLarge ? [] : flows, nodeLink)}</div>
   </aside>`;
 }
 
@@ -32,8 +34,9 @@ export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
  */
 function detailsContent(node, flows, link) {
   const { address, tags, seenMsAgo, phi, process, nodeId } = node;
+  const liveText = (/** @type {number} */ ms) => (ms === 0 ? 'it is the one that looks' : agoText(ms));
   const lastHeardText =
-    seenMsAgo === undefined ? 'never' : seenMsAgo === 0 ? 'it is the one that looks' : agoText(seenMsAgo);
+    seenMsAgo === undefined ? 'never' : node.isStale ? `${durationText(seenMsAgo)} ago` : liveText(seenMsAgo);
   /** @type {readonly (readonly [string, unknown])[]} */
   const detailRows = [
     ['Address', address],
@@ -69,7 +72,7 @@ function detailsContent(node, flows, link) {
       outgoingFlows.map((flow) => ({ ...flow, other: flow.to })),
       link,
     )}
-    <h3>Methods</h3>${methodTable(node.methods)}`;
+    <h3>Methods</h3>${methodTable(node.methods, [node])}`;
 }
 
 /**

@@ -1,12 +1,13 @@
 /** @import { Overview } from '../monitoring/overview.ts' */
 /** @import { Moment } from './charts.js' */
 import { charts, HISTORY_MS } from './charts.js';
-import { timeText, waitingText } from './figures.js';
+import { durationText, timeText, waitingText } from './figures.js';
+import { headlineOf } from './headline.js';
 import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
 import { serviceTable } from './services.js';
-import { stateOf, workerProblemOf } from './states.js';
+import { staleNodes } from './states.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
@@ -20,7 +21,10 @@ import { methodTable, nodeTable } from './tables.js';
 let overview;
 /** The reason why no new overviews arrive. Empty while they do arrive. */
 let connectionProblem = '';
+/** When the figures on the page arrived, by the browser's clock. */
+let receivedAtMs = 0;
 let needsToken = false;
+let isTokenWrong = false;
 // The token is in the URL's fragment, which browsers do not send to the server. The fragment is
 // removed at once, so that the token does not stay in the browser's history.
 let accessToken = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
@@ -39,6 +43,8 @@ void followOverviews({
     if ('problem' in message) connectionProblem = message.problem;
     else {
       connectionProblem = '';
+      // After a reconnection, the server repeats its latest overview, however old that is.
+      if (message.atMs !== overview?.atMs) receivedAtMs = Date.now();
       overview = message;
       chartHistory = [
         ...chartHistory,
@@ -49,18 +55,25 @@ void followOverviews({
     needsToken = false;
     renderPage();
   },
-  onError({ status, text }) {
+  onError({ status, text, token }) {
     connectionProblem = text || 'The connection is lost.';
     needsToken = status === 401;
+    isTokenWrong = needsToken && token !== '' && token === accessToken;
     renderPage();
   },
 });
 addEventListener('resize', renderPage);
+setInterval(() => isStale() && renderPage(), 1_000);
+
+/** A frozen node or a dead network ends no connection, so the age of the figures counts too. */
+function isStale() {
+  return connectionProblem !== '' || Date.now() - receivedAtMs > STALE_AFTER_MS;
+}
 
 function renderPage() {
   render(needsToken ? tokenForm() : overview === undefined ? startScreen() : pageTemplate(overview), document.body);
   const pictureElement = /** @type {HTMLElement | null} */ (document.querySelector('.picture'));
-  if (pictureElement !== null && picture.draw(pictureElement)) renderPage();
+  if (pictureElement !== null && picture.draw(pictureElement, isStale())) renderPage();
 }
 
 /** @param {string} nodeId the node whose details are shown; empty for none */
@@ -75,12 +88,17 @@ function selectNode(nodeId) {
   /** @type {HTMLElement | undefined | null} */ (focusTarget)?.focus({ preventScroll: true });
 }
 
-/** @param {Overview} now */
-function pageTemplate(now) {
+/** @param {Overview} latest */
+function pageTemplate(latest) {
+  const isOld = isStale();
+  const ageMs = Date.now() - receivedAtMs;
+  const now = isOld ? { ...latest, nodes: staleNodes(latest.nodes, ageMs) } : latest;
+  const notice = isOld
+    ? html`<p class="trouble" role="alert">${connectionProblem || 'No new figures arrive.'} These figures are ${durationText(ageMs)} old. Trying again.</p>`
+    : undefined;
   const { nodes, services, methods, events, seenBy } = now;
-  const { state, text } = summaryOf(now);
-  document.title =
-    connectionProblem !== '' ? 'Not connected – RpcNet' : state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
+  const { state, text } = isOld ? { state: 'failed', text: 'Not connected' } : headlineOf(now);
+  document.title = state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
   const pointAtTime = (/** @type {number | undefined} */ atMs) => {
     pointedAtMs = atMs;
     renderPage();
@@ -90,18 +108,18 @@ function pageTemplate(now) {
     renderPage();
   };
   return html`
-    <header class="top">
+    <header class="top ${isOld ? 'pinned' : ''}">
       <img src="icon.svg" alt="" /><h1>RpcNet</h1>
       <p class="state ${state}" role="status">${text}</p>
-      ${connectionProblem === '' ? html`<p class="source">${seenBy === '' ? '' : `as ${seenBy} sees it`}</p>` : html`<p class="trouble" role="alert">${connectionProblem} Trying again.</p>`}
+      ${notice ?? html`<p class="source">${seenBy === '' ? '' : `as ${seenBy} sees it`}</p>`}
     </header>
-    <main class=${connectionProblem === '' ? '' : 'stale'}>
+    <main class=${isOld ? 'stale' : ''}>
       ${serviceTable(services)}
       <div class="now"><section class="who">
         <h2>Who calls whom</h2>
         <p class="legend"><i class="thin"></i><i class="thick"></i> more calls <i class="failing"></i> failing <i class="busy"></i> busy</p>
-        ${picture.template(selectedNodeId)}
-        ${hintFor(now)}
+        ${picture.template(selectedNodeId, isOld ? ageMs : undefined)}
+        ${isOld ? nothing : hintFor(now)}
       </section>
       <div class="side">
         ${charts(chartHistory, pointedAtMs, pointAtTime)}
@@ -110,10 +128,10 @@ function pageTemplate(now) {
           ${events.length === 0 ? html`<p class="hint">Nodes that join, fail or leave appear here.</p>` : html`<ol>${events.toReversed().map(eventItem)}</ol>`}
         </section>
       </div></div>
-      <div class="tables"><section><h2>Methods</h2>${methodTable(methods)}</section>
+      <div class="tables"><section><h2>Methods</h2>${methodTable(methods, nodes)}</section>
       <section><h2>Nodes</h2>${nodeTable(nodes, { query: searchQuery, search: setSearchQuery, select: selectNode })}</section></div>
     </main>
-    ${selectedNodeId === '' ? nothing : nodeDetails(now, selectedNodeId, selectNode)}`;
+    ${selectedNodeId === '' ? nothing : nodeDetails(now, selectedNodeId, { select: selectNode, notice })}`;
 }
 
 /** @param {Overview['events'][number]} event */
@@ -121,44 +139,10 @@ function eventItem({ atMs, kind, text }) {
   return html`<li class=${EVENT_STATES[kind] ?? 'alive'}><span>${text}</span><time>${timeText(atMs)}</time></li>`;
 }
 
-/**
- * Summarizes the health of the cluster in a few words for the page's headline.
- *
- * @param {Overview} overview
- */
-function summaryOf({ nodes, hasQuorum, seenBy }) {
-  if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
-  const nodesInState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
-  const problemStates = ['failing', 'failed', 'suspect', 'sick'].filter((state) => nodesInState(state).length > 0);
-  if (problemStates.length > 0)
-    return {
-      state: problemStates[0],
-      text: problemStates.map((state) => problemText(nodesInState(state), state)).join(', '),
-    };
-  const affectedNodes = nodesInState('affected');
-  if (affectedNodes.length > 0)
-    return { state: 'affected', text: `${problemText(affectedNodes, 'affected')} by failed calls` };
-  const aliveNodes = nodes.filter(({ state }) => state === 'alive');
-  if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
-  return { state: 'alive', text: aliveNodes.length === 1 ? '1 node, alive' : `${aliveNodes.length} nodes, all alive` };
-}
-
-/**
- * @param {Overview['nodes']} nodes
- * @param {string} state the state that they share
- */
-function problemText(nodes, state) {
-  const workersNoun = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
-  const subjectText =
-    nodes.length === 1
-      ? nodes[0]?.label
-      : `${nodes.length} ${state === 'sick' || state === 'failing' ? workersNoun : 'nodes'}`;
-  return `${subjectText} ${state === 'sick' ? [...new Set(nodes.map(workerProblemOf))].sort().join(' or ') : state}`;
-}
-
 /** @param {Overview} overview */
-function hintFor({ flows, seenBy, nodes, waitingCalls }) {
+function hintFor({ flows, seenBy, nodes, waitingCalls, total }) {
   if (flows.length > 0) return nothing;
+  if (total.faultShare > 0) return html`<p class="hint">Calls fail without reaching a worker.</p>`;
   if (waitingCalls > 0) return html`<p class="hint">${waitingText(waitingCalls)} for a worker or a key.</p>`;
   const loneNodeHint = seenBy !== '' && nodes.length === 1 ? ' Other nodes appear as soon as they join.' : '';
   return html`<p class="hint">No calls right now.${loneNodeHint}</p>`;
@@ -172,9 +156,12 @@ function tokenForm() {
   const submitToken = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     accessToken = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get('token'));
+    isTokenWrong = false;
+    renderPage();
   };
   return html`<form class="start" @submit=${submitToken}>
-    <label>Token of this page <input name="token" type="password" autocomplete="off" required autofocus /></label><button>Open</button>
+    <label>Token of this page <input name="token" type="password" autocomplete="off" maxlength="4096" required autofocus /></label><button>Open</button>
+    ${isTokenWrong ? html`<p class="bad" role="alert">The token is wrong.</p>` : nothing}
   </form>`;
 }
 
@@ -188,4 +175,7 @@ const EVENT_STATES = {
   partitionSuspected: 'suspect',
   partitionDetected: 'failed',
   nameConflict: 'failed',
+  workerAvoided: 'sick',
 };
+/** An overview is due every second, and building one can take most of another. */
+const STALE_AFTER_MS = 3_000;

@@ -7,7 +7,7 @@ import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { Relations } from './relations.js';
 import { maxCallsAtOneSide, routesOf } from './routes.js';
-import { servedText, stateOf, stateText } from './states.js';
+import { servedText, staleNodes, stateOf, stateText } from './states.js';
 
 /**
  * The diagram "Who calls whom". With up to 60 nodes, each node has its own box. In a larger
@@ -49,9 +49,13 @@ export class Picture {
     this.#maxCalls = Math.max(maxCallsAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
-  /** @param {string} selected the id of the selected node, or empty */
-  template(selected) {
-    const { nodes, isLarge, flows, outside } = this.#overview;
+  /**
+   * @param {string} selected the id of the selected node, or empty
+   * @param {number | undefined} staleMs the age of the data, if it is out of date
+   */
+  template(selected, staleMs) {
+    const { isLarge, flows, outside } = this.#overview;
+    const nodes = staleMs === undefined ? this.#overview.nodes : staleNodes(this.#overview.nodes, staleMs);
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
     const minBoxHeight = Math.min(...[...places.values()].map((place) => place.height), 60);
     const thicknessOfOne = Math.min(MAX_THICKNESS_PER_CALL, (0.65 * minBoxHeight) / this.#maxCalls);
@@ -92,13 +96,15 @@ export class Picture {
    * changed, in which case the caller must render the template again.
    *
    * @param {HTMLElement} element
+   * @param {boolean} isStale
    */
-  draw(element) {
+  draw(element, isStale) {
     if (this.#canvas?.element !== element) this.#canvas = new FlowCanvas(element);
     const width = element.clientWidth;
     const hasWidthChanged = width !== this.#width;
     this.#width = width;
-    if (!hasWidthChanged && this.#arrangement !== undefined) this.#canvas.show(this.#routes, this.#arrangement);
+    if (!hasWidthChanged && this.#arrangement !== undefined)
+      this.#canvas.show(this.#routes, this.#arrangement, isStale);
     return hasWidthChanged;
   }
 
@@ -178,14 +184,14 @@ function nodeBox(node) {
 
 /**
  * Splits a name into two spans, of which the stylesheet truncates only the first. The end stays
- * visible, because that is where the names of replicas differ.
+ * visible, because that is where the names of replicas differ. Other names than those in
+ * {@link SPLITTABLE_NAME} stay whole, because a split would reorder or break their letters.
  *
  * @param {string} name
  */
 function cutInMiddle(name) {
-  const characters = [...name];
-  const suffixCharacters = characters.splice(-KEPT_SUFFIX_LENGTH);
-  return html`<span class="cut">${characters.join('')}</span><span>${suffixCharacters.join('')}</span>`;
+  const [, start = name, end = ''] = SPLITTABLE_NAME.exec(name) ?? [];
+  return html`<span class="cut" dir="auto">${start}</span><span>${end}</span>`;
 }
 
 /** @param {NodeOverview} node */
@@ -256,8 +262,8 @@ const CELL_SIZES = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, 
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
 const MAX_THICKNESS_PER_CALL = 1.5;
 /**
- * How many characters at the end of a node's name are never truncated. This is the length of the
- * random suffix in a Kubernetes pod's name.
+ * A name without right-to-left scripts, which begin at U+0590, that ends in five ASCII characters.
+ * Five is the length of the random suffix in a Kubernetes pod's name.
  */
-const KEPT_SUFFIX_LENGTH = 5;
+const SPLITTABLE_NAME = /^([ -\u058f]*)([ -~]{5})$/;
 const PREFERRED_MAX_HEIGHT = 640;

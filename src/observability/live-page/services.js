@@ -4,7 +4,7 @@ import { html, nothing } from './lit-html.js';
 
 /**
  * Renders the table that shows the utilization of each service. A long list is truncated, and is
- * then sorted so that services with refused keys or waiting calls come first.
+ * then sorted so that services with failing calls, refused keys or waiting calls come first.
  *
  * @param {readonly ServiceOverview[]} services
  */
@@ -12,14 +12,17 @@ export function serviceTable(services) {
   if (services.length === 0) return nothing;
   const hiddenRowCount = services.length - MAX_ROWS;
   const compareByNeed = (/** @type {ServiceOverview} */ a, /** @type {ServiceOverview} */ b) =>
-    (b.refusingWorkers ?? 0) - (a.refusingWorkers ?? 0) || b.waitingCalls - a.waitingCalls || b.usedSlots - a.usedSlots;
+    (b.callerFaults?.share ?? 0) - (a.callerFaults?.share ?? 0) ||
+    (b.refusingWorkers ?? 0) - (a.refusingWorkers ?? 0) ||
+    b.waitingCalls - a.waitingCalls ||
+    b.usedSlots - a.usedSlots;
   const shownServices = hiddenRowCount > 0 ? services.toSorted(compareByNeed).slice(0, MAX_ROWS) : services;
   const hasModels = services.some(({ isModelRow }) => isModelRow);
   const failureHeaders = html`<th title="Attempts in which a server failed">Failed runs</th><th title="Requests that failed for the client">Failed requests</th>`;
   return html`<section class="services"><h2>Services</h2><div class="scroll"><table>
     <thead><tr><th>Service</th><th class="text">Slots used</th><th>Workers</th><th>Waiting</th><th>Longest wait</th><th>First item p50</th><th>First item p99</th><th>Items/s</th>${hasModels ? failureHeaders : nothing}</tr></thead>
     <tbody>${shownServices.map((service) => serviceRow(service, hasModels))}</tbody>
-  </table></div>${hiddenRowCount > 0 ? html`<p class="hint">${countText(hiddenRowCount)} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
+  </table></div>${hiddenRowCount > 0 ? html`<p class="hint">${hiddenRowCount.toLocaleString('en')} more. rpcnet cluster stat lists them all.</p>` : nothing}</section>`;
 }
 
 /**
@@ -31,7 +34,7 @@ function serviceRow(service, hasModels) {
   const waitingClass = waitingCalls > 0 ? 'warn' : '';
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
-    <td class="slots">${slotUsage(service)}${stuckNote(service)}</td>
+    <td class="slots">${slotUsage(service)}${stuckNote(service)}${faultNote(service)}</td>
     <td data-label="Workers">${service.workers.toLocaleString('en')}${refusalNote(service)}</td>
     <td data-label="Waiting" class=${waitingClass}>${waitingCalls.toLocaleString('en')}</td>
     <td data-label="Longest wait" class=${waitingClass}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
@@ -48,6 +51,11 @@ function serviceRow(service, hasModels) {
  */
 function failedCell(label, share) {
   return html`<td data-label=${label} class=${share ? 'bad' : ''}>${share === undefined ? '–' : shareText(share)}</td>`;
+}
+
+/** @param {ServiceOverview} service */
+function faultNote({ callerFaults }) {
+  return callerFaults ? html`, <span class="bad">${shareText(callerFaults.share)} of calls fail</span>` : nothing;
 }
 
 /** @param {ServiceOverview} service */

@@ -4,16 +4,32 @@ import { agoText } from './figures.js';
 /**
  * Returns the state that the page shows for a node. An alive node that does not respond is
  * `silent`. A node for which {@link workerProblemOf} finds a problem is `failing` or `sick`. A node
- * that only passes on the faults of the nodes that it calls is `affected`.
+ * that only passes on the faults of the nodes that it calls is `affected`. Without contact with
+ * the cluster, a node that was alive is `unknown`.
  *
  * @param {NodeOverview} node
  */
 export function stateOf(node) {
   if (node.state !== 'alive') return node.state;
+  if (node.isStale) return 'unknown';
   if (node.isSilent) return 'silent';
   const problem = workerProblemOf(node);
   if (problem !== undefined) return problem === 'failing' ? 'failing' : 'sick';
   return node.faultShare >= FAILING_SHARE ? 'affected' : 'alive';
+}
+
+/**
+ * Returns the nodes of an overview that is `ageMs` old, and that no newer one follows.
+ *
+ * @param {readonly NodeOverview[]} nodes
+ * @param {number} ageMs
+ */
+export function staleNodes(nodes, ageMs) {
+  return nodes.map(({ phi: _, ...node }) => ({
+    ...node,
+    isStale: true,
+    ...(node.seenMsAgo !== undefined && { seenMsAgo: node.seenMsAgo + ageMs }),
+  }));
 }
 
 /**
@@ -31,20 +47,23 @@ export function workerProblemOf({ modelServer, avoidedBy, ownFaultShare }) {
 export function stateText(node) {
   const state = stateOf(node);
   if (state === 'silent') return 'no answer';
-  if (state === 'failing' || state === 'affected') return state;
-  if (state === 'sick' && workerProblemOf(node) === 'avoided') return avoidedText(node);
+  if (state === 'failing' || state === 'affected' || state === 'unknown') return state;
+  if (state === 'sick' && workerProblemOf(node) === 'avoided') {
+    const reasons = node.avoidedFor.map(({ reason }) => reason.replaceAll('_', ' ')).join(', ');
+    return [avoidedText(node.avoidedMethods), reasons].filter(Boolean).join(': ');
+  }
   if (state === 'sick') return [workerProblemOf(node), node.modelServer?.reason].filter(Boolean).join(': ');
   return state === 'alive' || node.seenMsAgo === undefined ? state : `${state} ${agoText(node.seenMsAgo)}`;
 }
 
 /**
- * Returns the word "avoided" with the callers' reasons, as in `avoided: calls slow`.
+ * Returns the word "avoided" with the methods to which it applies, as in `avoided for Mail.send`.
  *
- * @param {NodeOverview} node
+ * @param {readonly string[]} methods
  */
-function avoidedText({ avoidedFor }) {
-  const reasons = avoidedFor.map(({ reason }) => reason.replaceAll('_', ' ')).join(', ');
-  return reasons === '' ? 'avoided' : `avoided: ${reasons}`;
+export function avoidedText(methods) {
+  if (methods.length === 0) return 'avoided';
+  return `avoided for ${methods.slice(0, 2).join(', ')}${methods.length > 2 ? ' and more' : ''}`;
 }
 
 /**

@@ -6,8 +6,8 @@
  * @param {object} listener
  * @param {() => string} listener.token returns the token that other machines need for the data
  * @param {(message: OverviewMessage) => void} listener.onMessage
- * @param {(failure: { status: number, text: string }) => void} listener.onError called with status
- * 0 if the server could not be reached or the stream ended
+ * @param {(failure: { status: number, text: string, token?: string }) => void} listener.onError
+ * called with status 0 if the server could not be reached or the stream ended
  * @returns {Promise<never>}
  */
 export async function followOverviews({ token, onMessage, onError }) {
@@ -15,9 +15,9 @@ export async function followOverviews({ token, onMessage, onError }) {
     const attemptController = new AbortController();
     let idleTimer = setTimeout(() => attemptController.abort(), IDLE_TIMEOUT_MS);
     try {
-      const headers = token() === '' ? undefined : { authorization: `Bearer ${token()}` };
+      const sentToken = token();
       // The URL is relative, so that the page also works behind a proxy that adds a path prefix.
-      const response = await fetch('api/stream', { signal: attemptController.signal, ...(headers && { headers }) });
+      const response = await fetch('api/stream', { signal: attemptController.signal, headers: headersFor(sentToken) });
       if (response.ok && response.body) {
         for await (const eventData of eventsIn(response.body)) {
           clearTimeout(idleTimer);
@@ -25,13 +25,35 @@ export async function followOverviews({ token, onMessage, onError }) {
           onMessage(JSON.parse(eventData));
         }
         onError({ status: 0, text: '' });
-      } else onError({ status: response.status, text: await response.text() });
+      } else onError({ status: response.status, text: await refusalText(response), token: sentToken });
     } catch {
       onError({ status: 0, text: '' });
     }
     clearTimeout(idleTimer);
     await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
   }
+}
+
+/**
+ * A header holds bytes, so the token is sent as UTF-8. No header can hold a control character, so
+ * such a token is left out, and the server refuses the request.
+ *
+ * @param {string} token
+ * @returns {Record<string, string>}
+ */
+function headersFor(token) {
+  if (token === '' || /\p{Cc}/u.test(token)) return {};
+  return { authorization: `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}` };
+}
+
+/**
+ * The server explains a refusal in plain text, whereas a proxy sends a whole HTML page.
+ *
+ * @param {Response} response
+ */
+async function refusalText(response) {
+  const isText = response.headers.get('content-type')?.startsWith('text/plain');
+  return isText ? response.text() : `The connection is lost (HTTP status ${response.status}).`;
 }
 
 /**

@@ -3,15 +3,31 @@ import { bytesText, countText, msText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
 import { isSidecar, stateOf, stateText } from './states.js';
 
-/** @param {readonly MethodRate[]} methods */
-export function methodTable(methods) {
+/**
+ * Renders the table of methods. A method for which a worker is avoided has a row even without
+ * calls, because that worker's failures end as soon as it is avoided.
+ *
+ * @param {readonly MethodRate[]} served
+ * @param {readonly NodeOverview[]} nodes
+ */
+export function methodTable(served, nodes) {
+  const avoidedNodes = nodes.filter(({ state, avoidedBy }) => state === 'alive' && avoidedBy > 0);
+  const idleMethods = new Set(avoidedNodes.flatMap(({ avoidedMethods }) => avoidedMethods));
+  for (const { method } of served) idleMethods.delete(method);
+  const methods = [...served, ...[...idleMethods].map((method) => ({ ...NO_CALLS, method }))];
+  const avoidedNote = (/** @type {string} */ method) => {
+    const [first, ...others] = avoidedNodes.filter(({ avoidedMethods }) => avoidedMethods.includes(method));
+    return (
+      first && html`<p class="warn">avoided at ${others.length > 0 ? `${others.length + 1} workers` : first.label}</p>`
+    );
+  };
   if (methods.length === 0) return html`<p class="hint">No call was served in the last seconds.</p>`;
-  const sortedMethods = [...methods].sort((a, b) => a.method.localeCompare(b.method, 'en'));
+  const sortedMethods = methods.sort((a, b) => a.method.localeCompare(b.method, 'en'));
   return html`<div class="scroll"><table>
     <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th></tr></thead>
     <tbody>${sortedMethods.map(
       (rate) => html`<tr>
-        <th scope="row">${rate.method.split(/(?=\.)/).map((part) => html`<wbr>${part}`)}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
+        <th scope="row">${rate.method.split(/(?=\.)/).map((part) => html`<wbr>${part}`)}${avoidedNote(rate.method)}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
         <td class="extra">${durationTextOf(rate, rate.p50Ms)}</td><td>${durationTextOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
       </tr>`,
     )}</tbody>
@@ -28,7 +44,10 @@ export function methodTable(methods) {
  */
 export function nodeTable(nodes, { query, search, select }) {
   const matchingNodes = nodes.filter(({ nodeId, label, services = [], tags }) =>
-    [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(query),
+    [nodeId, label, ...services, ...Object.entries(tags).flat()]
+      .join(' ')
+      .toLowerCase()
+      .includes(query.trim().toLowerCase()),
   );
   const stateRankOf = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
   // The failure share is rounded for sorting, so that the rows do not change places every second.
@@ -40,7 +59,7 @@ export function nodeTable(nodes, { query, search, select }) {
       a.label.localeCompare(b.label, 'en', { numeric: true }),
   );
   const searchField =
-    nodes.length > MAX_ROWS
+    nodes.length > MAX_ROWS || query !== ''
       ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${query}
           @input=${(/** @type {InputEvent} */ event) => search(/** @type {HTMLInputElement} */ (event.target).value)} />`
       : nothing;
@@ -49,8 +68,9 @@ export function nodeTable(nodes, { query, search, select }) {
       <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th class="extra">p99</th><th>In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
       <tbody>${sortedNodes.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
+    ${matchingNodes.length === 0 ? html`<p class="hint">No node matches “${query}”.</p>` : nothing}
     ${nodes.some(isSidecar) ? html`<p class="hint">For a model server, Busy and Memory are those of its sidecar, rpcnet expose.</p>` : nothing}
-    ${hiddenRowCount > 0 ? html`<p class="hint">${countText(hiddenRowCount)} more. Search to see them.</p>` : nothing}`;
+    ${hiddenRowCount > 0 ? html`<p class="hint">${hiddenRowCount.toLocaleString('en')} more. Search to see them.</p>` : nothing}`;
 }
 
 /**
@@ -83,5 +103,6 @@ function durationTextOf({ callsPerSecond }, ms) {
   return callsPerSecond === 0 ? '–' : msText(ms);
 }
 
-const STATE_ORDER = ['failing', 'failed', 'suspect', 'silent', 'sick', 'affected', 'alive', 'left'];
+const STATE_ORDER = ['failing', 'failed', 'suspect', 'silent', 'sick', 'affected', 'alive', 'unknown', 'left'];
+const NO_CALLS = { callsPerSecond: 0, failedShare: 0, faultShare: 0, p50Ms: 0, p99Ms: 0, inFlight: 0 };
 const MAX_ROWS = 25;

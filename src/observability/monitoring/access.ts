@@ -44,7 +44,10 @@ export function refusalOf(
       status: 403,
       text: 'The page is only for this machine: use kubectl port-forward or an SSH tunnel, or set a token',
     };
-  if (!path.startsWith('/api/') || equalsInConstantTime(headers.authorization ?? '', `Bearer ${options.token}`))
+  // Node.js decodes headers as Latin-1, but the page sends a token as UTF-8.
+  const { authorization = '' } = headers;
+  const readings = [authorization, Buffer.from(authorization, 'latin1').toString()];
+  if (!path.startsWith('/api/') || readings.some((text) => equalsInConstantTime(text, `Bearer ${options.token}`)))
     return undefined;
   return { status: 401, text: 'The token is missing or wrong: send it as Authorization: Bearer' };
 }

@@ -1,5 +1,6 @@
 import { isReason, type Reason } from '../../base/errors/reasons.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
+import { addOutcomes, type CallOutcomes } from './call-outcomes.ts';
 
 /** The number of calls of one service that callers have waiting for a worker or running at one. */
 export interface Demand {
@@ -10,6 +11,22 @@ export interface Demand {
   /** The node ids of the workers that the callers have ejected. Absent if there are none. */
   readonly avoided?: readonly string[];
   readonly avoidedFor?: AvoidedFor;
+  readonly avoidedMethods?: AvoidedMethods;
+  /**
+   * The calls that have ended. An outside caller reports those since its previous report, because
+   * it moves between nodes. Absent if there are none.
+   */
+  readonly outcomes?: CallOutcomes;
+}
+
+/** The methods for which each entry of a list `avoided` is ejected, at the same index. */
+export type AvoidedMethods = readonly (readonly string[])[];
+
+/** Trims the methods of ejected workers to the limits of a report, or reads those of a peer. */
+export function toAvoidedMethods(json: unknown, avoidedCount: number): AvoidedMethods {
+  const firstItems = (list: unknown, count: number): unknown[] => (Array.isArray(list) ? list.slice(0, count) : []);
+  const isName = (name: unknown): name is string => typeof name === 'string' && METHOD_NAME.test(name);
+  return firstItems(json, avoidedCount).map((names) => firstItems(names, MAX_AVOIDED_METHODS).filter(isName));
 }
 
 /** The reason for each entry of a list `avoided`, at the same index, or null if it is unknown. */
@@ -27,6 +44,8 @@ export function readAvoidedFor(json: unknown, avoidedCount: number): AvoidedFor 
  */
 export class OutsideDemand {
   readonly #clock: Clock;
+  /** The ended calls by service. They outlast their callers, so that the counts never fall. */
+  readonly #outcomes = new Map<string, CallOutcomes>();
   readonly #demandReports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
 
   constructor(clock: Clock) {
@@ -43,7 +62,11 @@ export class OutsideDemand {
 
   /** Replaces a caller's report. Does nothing if the caller has already been deleted. */
   report(caller: object, demand: readonly Demand[]): void {
-    if (this.#demandReports.has(caller)) this.#demandReports.set(caller, { demand, atMs: this.#clock.now() });
+    if (!this.#demandReports.has(caller)) return;
+    this.#demandReports.set(caller, { demand: demand.map(({ outcomes: _, ...row }) => row), atMs: this.#clock.now() });
+    for (const { name, outcomes } of demand)
+      if (outcomes && (this.#outcomes.size < MAX_SERVICES || this.#outcomes.has(name)))
+        this.#outcomes.set(name, addOutcomes(this.#outcomes.get(name), outcomes));
   }
 
   delete(caller: object): void {
@@ -60,6 +83,7 @@ export class OutsideDemand {
     const demandRows = [...this.#demandReports.values()].flatMap(({ demand, atMs }) =>
       now - atMs > REPORT_EXPIRY_MS ? demand.map(({ name }) => emptyDemand(name)) : demand,
     );
+    for (const [name, outcomes] of this.#outcomes) demandRows.push({ ...emptyDemand(name), outcomes });
     const demandByService = new Map<string, Demand>();
     for (const row of [...demandRows.filter(hasCalls), ...demandRows.filter((each) => !hasCalls(each))])
       if (demandByService.size < MAX_SERVICES || demandByService.has(row.name))
@@ -72,9 +96,14 @@ export class OutsideDemand {
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
   const reasonsByWorker = new Map<string, Reason | null>();
-  for (const { avoided = [], avoidedFor } of [a, b])
-    for (const [index, nodeId] of avoided.entries())
+  const methodsByWorker = new Map<string, readonly string[]>();
+  for (const { avoided = [], avoidedFor, avoidedMethods } of [a, b])
+    for (const [index, nodeId] of avoided.entries()) {
       reasonsByWorker.set(nodeId, reasonsByWorker.get(nodeId) ?? avoidedFor?.[index] ?? null);
+      const methods = [...(methodsByWorker.get(nodeId) ?? []), ...(avoidedMethods?.[index] ?? [])];
+      methodsByWorker.set(nodeId, [...new Set(methods)]);
+    }
+  const avoidedMethods = toAvoidedMethods([...methodsByWorker.values()], MAX_EJECTED_WORKERS);
   const avoided = [...reasonsByWorker.keys()].slice(0, MAX_EJECTED_WORKERS);
   const avoidedFor = [...reasonsByWorker.values()].slice(0, MAX_EJECTED_WORKERS);
   return {
@@ -82,11 +111,12 @@ export function addDemand(a: Demand, b: Demand): Demand {
     waiting: a.waiting + b.waiting,
     running: a.running + b.running,
     longestWaitMs,
-    ...(avoided.length > 0 && { avoided, avoidedFor }),
+    ...(avoided.length > 0 && { avoided, avoidedFor, avoidedMethods }),
+    ...((a.outcomes || b.outcomes) && { outcomes: addOutcomes(a.outcomes, b.outcomes) }),
   };
 }
 
-function emptyDemand(name: string): Demand {
+export function emptyDemand(name: string): Demand {
   return { name, waiting: 0, running: 0, longestWaitMs: 0 };
 }
 
@@ -96,6 +126,9 @@ function hasCalls({ waiting, running }: Demand): boolean {
 
 /** The maximum number of ejected workers that one {@link Demand} lists. */
 export const MAX_EJECTED_WORKERS = 100;
+/** These two limits keep an outside caller's report within the size that a node accepts. */
+const MAX_AVOIDED_METHODS = 4;
+const METHOD_NAME = /^[ -~]{1,200}$/;
 const REPORT_EXPIRY_MS = 5_000;
 /**
  * Limits the number of services, because callers choose the service names, and each name adds a
