@@ -73,6 +73,8 @@ describe('the live page of a mesh', { skip: existsSync(CHROMIUM) ? false : `ther
         void livePage.respond(request, response);
       });
       await once(http.listen(0, '127.0.0.1'), 'listening');
+      // The figures must not grow old while virtual time stands still.
+      await page.clock.setFixedTime(0);
       await page.goto(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
     });
 

@@ -5,7 +5,7 @@ import type { Interceptor } from '../../rpc/intercepted-call.ts';
 import { intercept } from '../../rpc/interceptors.ts';
 import type { CallStatus } from '../../rpc/meters/call-meter.ts';
 import { isCallerFault } from '../../rpc/meters/call-outcomes.ts';
-import type { CallsAtWorker, EjectedWorkers, FirstItems } from '../../rpc/meters/service-meter.ts';
+import type { CallsAtWorker, EjectedWorkers, FirstItems, ServiceMeter } from '../../rpc/meters/service-meter.ts';
 import { isInternal } from '../../rpc/observed-calls.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
@@ -56,6 +56,8 @@ export class CallTelemetry {
   readonly #getEjectedWorkers: () => readonly EjectedWorkers[];
   readonly #ownCalls: OwnCalls;
   readonly #tracers: CallTracer[] = [];
+  /** Saves looking up the service's meter while calls of one method follow each other. */
+  #lastCounted: { readonly name: string; readonly meter: ServiceMeter } | undefined;
 
   /** `atWorkers` and `listEjected` are called only when statistics are read. */
   constructor(
@@ -99,7 +101,7 @@ export class CallTelemetry {
     // A caller that opens the attempts itself judges their results, and so counts its own outcomes.
     const onEnd = 'open' in call ? undefined : (status: CallStatus) => this.countOutcome(call.method, status);
     const runCounted = (call: TCall): AsyncIterableIterator<T> =>
-      this.#ownCalls.stream((watcher) => run(call, watcher), call, onEnd);
+      this.#ownCalls.stream((watcher) => run(call, watcher), { method: call.method, options: call.options, onEnd });
     const items = this.#tracers.length === 0 ? runCounted(call) : this.#tracedStream(call, runCounted);
     const { runtime } = this.#host;
     const { isCounting, serviceMeters } = this.#host.meters;
@@ -130,7 +132,9 @@ export class CallTelemetry {
 
   /** Counts the result that the application gets, after all attempts and resumptions. */
   countOutcome({ name }: AnyMethod, status: CallStatus): void {
-    this.#host.meters.serviceMeters.countOutcome(name, status !== 'OK' && isCallerFault(status));
+    if (name !== this.#lastCounted?.name)
+      this.#lastCounted = { name, meter: this.#host.meters.serviceMeters.of(serviceOf(name)) };
+    this.#lastCounted.meter.countOutcome(status !== 'OK' && isCallerFault(status));
   }
 
   close(): void {

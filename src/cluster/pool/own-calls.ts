@@ -98,15 +98,10 @@ export class OwnCalls {
 
   /**
    * Wraps the iterator that `open` returns, so that the stream is counted while it is being read.
-   * That iterator must not start its call before the first read. `onEnd` is called once, when the
-   * reader reaches the end, gets an error or leaves.
+   * That iterator must not start its call before the first read.
    */
-  stream<T>(
-    open: (watcher: CallWatcher) => AsyncIterator<T>,
-    call: StreamCall,
-    onEnd?: EndListener,
-  ): AsyncIterableIterator<T> {
-    return new OwnStream(open, this, { method: call.method, options: call.options, onEnd });
+  stream<T>(open: (watcher: CallWatcher) => AsyncIterator<T>, call: StreamCall): AsyncIterableIterator<T> {
+    return new OwnStream(open, this, call);
   }
 
   /**
@@ -297,16 +292,16 @@ const SWEEP_INTERVAL_MS = 1_000;
 interface StreamCall {
   readonly method: { readonly name: string };
   readonly options: CallOptions;
+  /** Called once, when the reader reaches the end, gets an error or leaves. */
+  readonly onEnd?: ((status: CallStatus) => void) | undefined;
 }
-
-type EndListener = (status: CallStatus) => void;
 
 /** A stream that tells {@link OwnCalls} when it begins and ends. */
 class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #itemIterator: AsyncIterator<T>;
   readonly #ownCalls: OwnCalls;
   readonly #call: StreamCall;
-  #onEnd: EndListener | undefined;
+  #onEnd: StreamCall['onEnd'];
   #hasBegun = false;
   #streamRef: StreamRef | undefined;
   #pendingReads = 0;
@@ -315,11 +310,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #signal: AnySignal | undefined;
   #removeAbortListener: (() => void) | undefined;
 
-  constructor(
-    open: (watcher: CallWatcher) => AsyncIterator<T>,
-    calls: OwnCalls,
-    call: StreamCall & { readonly onEnd: EndListener | undefined },
-  ) {
+  constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, call: StreamCall) {
     super();
     this.#ownCalls = calls;
     this.#call = call;

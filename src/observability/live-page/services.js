@@ -31,10 +31,11 @@ export function serviceTable(services) {
  */
 function serviceRow(service, hasModels) {
   const { name, waitingCalls, longestWaitMs, firstItemP50Ms, firstItemP99Ms, itemsPerSecond } = service;
+  const { callerFaults } = service;
   const waitingClass = waitingCalls > 0 ? 'warn' : '';
   return html`<tr>
     <th scope="row">${name || '(no name)'}</th>
-    <td class="slots">${slotUsage(service)}${stuckNote(service)}${faultNote(service)}</td>
+    <td class="slots">${slotUsage(service)}${stuckNote(service)}${callerFaults && html`, <span class="bad">${shareText(callerFaults.share)} of calls fail</span>`}</td>
     <td data-label="Workers">${service.workers.toLocaleString('en')}${refusalNote(service)}</td>
     <td data-label="Waiting" class=${waitingClass}>${waitingCalls.toLocaleString('en')}</td>
     <td data-label="Longest wait" class=${waitingClass}>${waitingCalls > 0 ? msText(longestWaitMs) : '–'}</td>
@@ -51,11 +52,6 @@ function serviceRow(service, hasModels) {
  */
 function failedCell(label, share) {
   return html`<td data-label=${label} class=${share ? 'bad' : ''}>${share === undefined ? '–' : shareText(share)}</td>`;
-}
-
-/** @param {ServiceOverview} service */
-function faultNote({ callerFaults }) {
-  return callerFaults ? html`, <span class="bad">${shareText(callerFaults.share)} of calls fail</span>` : nothing;
 }
 
 /** @param {ServiceOverview} service */

@@ -25,7 +25,11 @@ export async function followOverviews({ token, onMessage, onError }) {
           onMessage(JSON.parse(eventData));
         }
         onError({ status: 0, text: '' });
-      } else onError({ status: response.status, text: await refusalText(response), token: sentToken });
+      } else {
+        // The server explains a refusal in plain text, whereas a proxy sends a whole HTML page.
+        const isText = response.headers.get('content-type')?.startsWith('text/plain');
+        onError({ status: response.status, text: isText ? await response.text() : '', token: sentToken });
+      }
     } catch {
       onError({ status: 0, text: '' });
     }
@@ -44,16 +48,6 @@ export async function followOverviews({ token, onMessage, onError }) {
 function headersFor(token) {
   if (token === '' || /\p{Cc}/u.test(token)) return {};
   return { authorization: `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}` };
-}
-
-/**
- * The server explains a refusal in plain text, whereas a proxy sends a whole HTML page.
- *
- * @param {Response} response
- */
-async function refusalText(response) {
-  const isText = response.headers.get('content-type')?.startsWith('text/plain');
-  return isText ? response.text() : `The connection is lost (HTTP status ${response.status}).`;
 }
 
 /**

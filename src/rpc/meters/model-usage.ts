@@ -1,5 +1,4 @@
 import { entryOf } from './call-meter.ts';
-import type { CallOutcomes } from './call-outcomes.ts';
 
 /** The usage statistics of a model gateway for one model, or for one other path that it serves. */
 export class ModelUsage {
@@ -52,11 +51,6 @@ export interface UsageTotals {
   readonly failedRequests: number;
   readonly runs: number;
   readonly failedRuns: number;
-}
-
-/** The calls of a model or a path are the requests of the gateway's clients. */
-export function outcomesOfUsage({ requests, failedRequests }: UsageTotals): CallOutcomes {
-  return { ended: requests, faults: failedRequests };
 }
 
 /**

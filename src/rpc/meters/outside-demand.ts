@@ -11,7 +11,8 @@ export interface Demand {
   /** The node ids of the workers that the callers have ejected. Absent if there are none. */
   readonly avoided?: readonly string[];
   readonly avoidedFor?: AvoidedFor;
-  readonly avoidedMethods?: AvoidedMethods;
+  /** The methods for which each entry of `avoided` is ejected, at the same index. */
+  readonly avoidedMethods?: readonly (readonly string[])[];
   /**
    * The calls that have ended. An outside caller reports those since its previous report, because
    * it moves between nodes. Absent if there are none.
@@ -19,11 +20,8 @@ export interface Demand {
   readonly outcomes?: CallOutcomes;
 }
 
-/** The methods for which each entry of a list `avoided` is ejected, at the same index. */
-export type AvoidedMethods = readonly (readonly string[])[];
-
 /** Trims the methods of ejected workers to the limits of a report, or reads those of a peer. */
-export function toAvoidedMethods(json: unknown, avoidedCount: number): AvoidedMethods {
+export function toAvoidedMethods(json: unknown, avoidedCount: number): string[][] {
   const firstItems = (list: unknown, count: number): unknown[] => (Array.isArray(list) ? list.slice(0, count) : []);
   const isName = (name: unknown): name is string => typeof name === 'string' && METHOD_NAME.test(name);
   return firstItems(json, avoidedCount).map((names) => firstItems(names, MAX_AVOIDED_METHODS).filter(isName));

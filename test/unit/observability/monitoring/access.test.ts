@@ -74,6 +74,14 @@ const cases: readonly Case[] = [
     options: { token: 'secret' },
     status: undefined,
   },
+  {
+    title: 'accepts a token that is sent as UTF-8',
+    path: '/api/stream',
+    ip: '10.0.0.7',
+    headers: { host: '10.0.0.1', authorization: Buffer.from('Bearer пароль').toString('latin1') },
+    options: { token: 'пароль' },
+    status: undefined,
+  },
 ];
 
 describe('the page of an admin port', () => {

@@ -144,6 +144,7 @@ async function textOfBusyNode(): Promise<string> {
   const socket = await network.host('stranger').datagrams.bind('stranger:1', () => undefined);
   socket.send(Buffer.from('nonsense'), node.cluster.node('director')?.gossipAddress ?? '');
   await network.advance(100);
+  node.server.serviceMeters.keyWaits.set('Own', () => ({ waiting: 0, longestWaitMs: 0, isRefusing: false }));
   stop();
   return metricsText(node.server);
 }
