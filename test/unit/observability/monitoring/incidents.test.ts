@@ -51,14 +51,16 @@ describe('the headline', () => {
     assert.deepEqual(latestHeadline(overviews), ['failing', '100 % of the calls of ModelServer fail']);
   });
 
-  it('warns of a node whose report does not arrive', async () => {
+  it('warns of a node whose report does not arrive, and still counts its calls in flight', async () => {
     const cluster = await new IncidentCluster().start();
     const { inspector } = cluster.gateway.cluster;
     const overviews = watch(cluster, {
       status: () => inspector.status(),
       report: (nodeId) => (nodeId === 'well' ? new Promise(() => {}) : inspector.report(nodeId)),
     });
-    await cluster.network.advance(5_000);
+    await cluster.load(1, () => work.client(cluster.gateway.workers.channel('name=well')).run(9_000));
+    await cluster.network.advance(4_000);
+    assert.equal(overviews.at(-1)?.total.inFlight, 10);
     assert.deepEqual(latestHeadline(overviews), ['silent', 'no answer from well']);
   });
 
