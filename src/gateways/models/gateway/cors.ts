@@ -23,6 +23,14 @@ export class Cors {
     );
   }
 
+  /**
+   * Whether a request with this `Host` cannot come from DNS rebinding by a foreign site, because no
+   * site can own the name, or because its pages are allowed anyway.
+   */
+  allowsHost(host: string): boolean {
+    return LOCAL_HOST.test(host) || this.allows(`http://${host}`) || this.allows(`https://${host}`);
+  }
+
   /** Returns the CORS headers for a response to an allowed origin. */
   headersFor(origin: string): OutgoingHttpHeaders {
     return { 'access-control-allow-origin': origin, 'access-control-expose-headers': '*', vary: 'Origin' };
@@ -58,4 +66,6 @@ function toOrigin(text: string): string {
  * origin, because browsers send the origin `null` for a local file or a sandboxed page.
  */
 const DESKTOP_APP_ORIGIN = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
+/** Docker Desktop's containers reach loopback as `host.docker.internal`. */
+const LOCAL_HOST = /^(?:\[[^\]]+\]|[\d.]+|[\w-]*|[\w.-]+\.(?:localhost|localdomain|local|internal))\.?(?::\d*)?$/iu;
 const LOOPBACK_ORIGIN = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;
