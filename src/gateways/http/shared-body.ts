@@ -58,6 +58,6 @@ export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint
 export function bodyTakenError(): HttpError {
   return new HttpError(500, 'INTERNAL', {
     message:
-      "Another listener or middleware has read the body, so the gateway did not get all of it: observe it with request.on('data'), or put it into request.body before you call the gateway",
+      "Another listener or middleware has read the body, so the gateway did not get all of it: observe it with request.on('data'), or put it into request.body before you call the gateway. A middleware that replaces the body must remove Content-Length",
   });
 }
