@@ -14,8 +14,12 @@ export const COMPLETIONS_DIALECT: Dialect = {
 };
 
 function readCompletion(request: CompletionRequest | undefined): ReadResponse {
-  return (head, { maxBytes, skips, resumes, previous }) =>
+  return (head, { maxBytes, skips, resumes, mayNotContinue, previous }) =>
     request && head.status === 200 && hasType(head, 'text/event-stream')
-      ? new CompletionStream(request, { resumes, skips, maxLength: maxBytes }, previous as CompletionStream | undefined)
+      ? new CompletionStream(
+          request,
+          { resumes, mayNotContinue, skips, maxLength: maxBytes },
+          previous as CompletionStream | undefined,
+        )
       : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object' });
 }

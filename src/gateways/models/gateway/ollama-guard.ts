@@ -3,7 +3,7 @@
 // first, and refuses the request on Ollama's behalf if the prompt does not fit.
 import { DONE } from '../../../rpc/streams/iteration.ts';
 import { withoutLatest } from '../relay/model-list.ts';
-import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
+import { isObject, type JsonObject, parseJson, RequestError, toOpenAiError } from '../relay/openai-error.ts';
 import type { RelayedRequest, ResponsePart } from '../relay/relay-method.ts';
 import type { UpstreamResponse } from '../responses/server-failure.ts';
 
@@ -19,10 +19,7 @@ export interface OllamaModel {
 export interface GuardedRequest {
   readonly request: RelayedRequest;
   readonly model: OllamaModel;
-  /**
-   * The context length that the request needs, in tokens. Infinite if Ollama must never get the
-   * request.
-   */
+  /** The context length that the request needs, in tokens. */
   readonly tokens: number;
   /**
    * The earlier server's refusal, which is returned as Ollama's response if the request does not
@@ -68,7 +65,7 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
 
   async *#relayGuarded(): AsyncGenerator<ResponsePart> {
     const { request, tokens, refusal, send } = this.#guardedRequest;
-    const fitsContext = Number.isFinite(tokens) && tokens <= (await this.#contextLength());
+    const fitsContext = tokens <= (await this.#contextLength());
     if (this.#isCancelled) return;
     this.#relayCall = fitsContext ? send(request) : undefined;
     yield* this.#relayCall ?? [{ head: { status: refusal.status, headers: refusal.headers }, bytes: refusal.body }];
@@ -142,6 +139,13 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     const modelList = await this.#guardedRequest.listModels(path).catch(() => undefined);
     return isObject(modelList) && Array.isArray(modelList.models) ? modelList.models.filter(isObject) : undefined;
   }
+}
+
+/** Yields a 404 in Ollama's place, for a request that continues what Ollama does not have. */
+export async function* refuseForOllama(): AsyncGenerator<ResponsePart> {
+  const message = 'Ollama cannot continue an earlier response: send the whole conversation';
+  const { status, body } = toOpenAiError(new RequestError(404, 'not_found', { message }));
+  yield { head: { status, headers: [['content-type', 'application/json']] }, bytes: Buffer.from(JSON.stringify(body)) };
 }
 
 function modelKeyOf(name: string): string {

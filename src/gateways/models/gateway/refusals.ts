@@ -11,8 +11,6 @@ import type { UpstreamResponse } from '../responses/server-failure.ts';
 /** What {@link Refusals} needs to know about its request and the pool. */
 export interface RefusedRequest {
   readonly policy: Pick<RetryPolicy, 'incompatibleWorkers' | 'exclude'>;
-  /** Whether the request continues a response that a server has stored (`previous_response_id`). */
-  readonly hasStoredHistory: boolean;
   /** Returns the servers of the request's model or path. */
   readonly servers: () => Pick<CandidatePool, 'matching' | 'healthy'>;
   /**
@@ -170,13 +168,13 @@ export class Refusals {
 
   /**
    * Whether, given this refusal, the server may silently drop part of the request. Ollama truncates
-   * a prompt that is too long, ignores `previous_response_id`, and still responds with 200.
+   * a prompt that is too long, and still responds with 200.
    */
   #mayTruncate(server: Worker, refusal: ServerRefusal): boolean {
     const { worker } = refusal;
-    const { isOllama, hasStoredHistory } = this.#request;
+    const { isOllama } = this.#request;
     if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;
-    return (isAboutContent(refusal) || hasStoredHistory) && isOllama(server) && !isOllama(worker);
+    return isAboutContent(refusal) && isOllama(server) && !isOllama(worker);
   }
 
   /**
