@@ -2,7 +2,7 @@ import { Server } from '../../node/server.ts';
 import type { CloseOptions } from '../../node/server-shutdown.ts';
 import { Client } from '../../rpc/client/client.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import { IN_PROCESS } from '../../rpc/server/server-options.ts';
+import { IN_PROCESS, MIN_BUFFERED_BYTES } from '../../rpc/server/server-options.ts';
 import type { ServiceRegistration } from '../../rpc/service.ts';
 import { createMemoryNetwork } from '../../transports/memory/memory-network.ts';
 import { GATEWAY_CLOSED } from './drain.ts';
@@ -26,7 +26,7 @@ export function createLocalClient(service: ServiceRegistration, runtime: Runtime
   const { maxMessageBytes, maxBufferedBytes } = limits;
   const network = createMemoryNetwork(runtime);
   const server = new Server({
-    tuning: { maxBufferedBytes },
+    tuning: { maxBufferedBytes: Math.max(maxBufferedBytes, MIN_BUFFERED_BYTES) },
     cert: IN_PROCESS,
     key: IN_PROCESS,
     runtime,
