@@ -32,6 +32,11 @@ export const FALLBACK_TAG = 'modelServerFallback';
  * end of a chat.
  */
 export const CONTINUES_TEXT_TAG = 'continuesText';
+/**
+ * The tag whose value is `vllm` or `sglang` for these two servers. It arrives with the tags of the
+ * models, whereas a gateway may send requests before it has fetched the worker's model list.
+ */
+export const SERVER_KIND_TAG = 'modelServerKind';
 
 /**
  * Whether an entry in the statistics of services is for a model or a path. The calls of such an

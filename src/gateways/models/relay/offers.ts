@@ -103,4 +103,11 @@ export function isListedByOllama(model: ListedModel): boolean {
   return isOllamas(model) && (owner === 'library' || owner === 'ollama' || model.ownName.includes(`${owner}/`));
 }
 
+/** The servers that take `cache_salt` and `request_id`, as they call themselves in `owned_by`. */
+export type ServerKind = 'vllm' | 'sglang';
+
+export function serverKindOf(models: readonly ListedModel[]): ServerKind | undefined {
+  return (['vllm', 'sglang'] as const).find((kind) => models.some(({ details }) => details.owned_by === kind));
+}
+
 const MAX_BASE_LENGTH = 1_024;
