@@ -6,15 +6,16 @@ import { type Dialect, readNonResumable } from './dialect.ts';
 /** Anthropic's Messages API. */
 export const ANTHROPIC_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages'] },
-  prepare: () => readNonResumable(STREAM_FORMAT),
+  prepare: () => readNonResumable(STREAM_FORMAT, ({ type, stop_reason: reason }) => type === 'message' && !reason),
   errorBody,
 };
 
 const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
-  preambleTypes: ['message_start', 'content_block_start'],
+  preambleTypes: ['message_start', 'content_block_start', 'message_delta'],
   isChunk: ({ type }) => type === 'content_block_delta',
   isLast: ({ type }) => type === 'message_stop',
+  stopReasonIn: ({ type, delta }) => (type === 'message_delta' && isObject(delta) ? delta.stop_reason : undefined),
   failureEvent,
   errorEvent: (error) => toEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
 };

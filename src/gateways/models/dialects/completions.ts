@@ -1,4 +1,4 @@
-import { toErrorBody } from '../relay/openai-error.ts';
+import { type JsonObject, toErrorBody } from '../relay/openai-error.ts';
 import { MAX_PARSED_BYTES } from '../responses/json-summary.ts';
 import { WholeResponse } from '../responses/response-reader.ts';
 import { CompletionRequest } from './completion-request.ts';
@@ -21,5 +21,10 @@ function readCompletion(request: CompletionRequest | undefined): ReadResponse {
           { resumes, mayNotContinue, skips, maxLength: maxBytes },
           previous as CompletionStream | undefined,
         )
-      : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object' });
+      : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object', isCutOff });
+}
+
+/** Other servers may leave out the finish reason of a whole answer, but Ollama never does. */
+function isCutOff({ system_fingerprint: fingerprint, choices }: JsonObject): boolean {
+  return fingerprint === 'fp_ollama' && Array.isArray(choices) && choices[0]?.finish_reason === null;
 }

@@ -6,7 +6,13 @@
 import type { OpenAiError } from '../relay/openai-error.ts';
 import { headerOf, type ResponseHead } from '../relay/relay-method.ts';
 import { PassedStream, type StreamFormat } from '../responses/passed-stream.ts';
-import { PassedResponse, type ResponseReader, type StreamReader, WholeResponse } from '../responses/response-reader.ts';
+import {
+  PassedResponse,
+  type ResponseReader,
+  type StreamReader,
+  type WholeOptions,
+  WholeResponse,
+} from '../responses/response-reader.ts';
 import type { ShouldWithholdRefusal, UpstreamResponse } from '../responses/server-failure.ts';
 import type { ModelBody } from './model-body.ts';
 import type { PromptFormat } from './prompt.ts';
@@ -54,12 +60,12 @@ export interface ReadOptions {
  * Returns the `ReadResponse` for an API whose streams are passed on unchanged and cannot be
  * resumed.
  */
-export function readNonResumable(format: StreamFormat): ReadResponse {
+export function readNonResumable(format: StreamFormat, isCutOff?: WholeOptions['isCutOff']): ReadResponse {
   return (head, { maxBytes, skips }) => {
     if (head.status === 200 && hasType(head, format.contentType)) return new PassedStream(format, maxBytes, skips);
     if (head.status >= 300) return new WholeResponse(head, { maxBytes, skips, expects: 'anything' });
     return hasType(head, 'application/json')
-      ? new WholeResponse(head, { maxBytes, skips, expects: 'json' })
+      ? new WholeResponse(head, { maxBytes, skips, expects: 'json', isCutOff })
       : new PassedResponse();
   };
 }

@@ -7,7 +7,7 @@ import { type Dialect, readNonResumable } from './dialect.ts';
 /** Ollama's native API, under `/api`. */
 export const OLLAMA_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readNonResumable(STREAM_FORMAT),
+  prepare: () => readNonResumable(STREAM_FORMAT, ({ done }) => done === false),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
 

@@ -3,7 +3,7 @@ import type { TokenCounts } from '../../../rpc/meters/model-usage.ts';
 import { isObject, type JsonObject, type OpenAiError, parseJson } from '../relay/openai-error.ts';
 import { type StreamReader, tokensIn } from './response-reader.ts';
 import { dataOf, EventSplitter, isErrorEvent, isPing } from './server-events.ts';
-import { failureInEvent, type ShouldWithholdRefusal, serverFailed } from './server-failure.ts';
+import { abortIn, failureInEvent, type ShouldWithholdRefusal, serverAborted, serverFailed } from './server-failure.ts';
 
 /**
  * Reads a stream that cannot be resumed, which consists of server-sent events or of Ollama's lines
@@ -25,6 +25,8 @@ export class PassedStream implements StreamReader {
   readonly #shouldWithhold: ShouldWithholdRefusal;
   #heldText = '';
   #hasContent = false;
+  /** Null if events have had a place for the reason why the response stops, but none has named one. */
+  #stopReason: unknown;
   /** The event in which the server reported its failure. */
   #failedEvent: string | undefined;
 
@@ -74,7 +76,8 @@ export class PassedStream implements StreamReader {
     const event = data === undefined ? undefined : parseJson(data);
     const eventType = isObject(event) ? String(event.type) : '';
     const isProgress = isObject(event) && isPrefillProgress(event);
-    if (data !== undefined && eventType !== 'ping') {
+    if (isObject(event)) this.failure = this.#abortIn(event);
+    if (data !== undefined && eventType !== 'ping' && !this.failure) {
       this.progress++;
       this.failure =
         isObject(event) && !this.isComplete ? this.#inspectEvent(event, data, isErrorEvent(text)) : undefined;
@@ -116,6 +119,13 @@ export class PassedStream implements StreamReader {
     return undefined;
   }
 
+  /** An event may report only usage, so a missing stop reason counts only at the stream's end. */
+  #abortIn(event: JsonObject): RpcError | undefined {
+    const reason = this.#format.stopReasonIn?.(event);
+    if (reason !== undefined) this.#stopReason ??= reason;
+    return this.#stopReason === null && this.#format.isLast?.(event) ? serverAborted() : abortIn(event);
+  }
+
   #dataOf(text: string): string | undefined {
     return this.#isLineDelimited ? text.trim() || undefined : dataOf(text);
   }
@@ -146,6 +156,11 @@ export interface StreamFormat {
    * of its streams.
    */
   isLast?(event: JsonObject): boolean;
+  /**
+   * Returns the event's reason why the response stops, which is null if the server has given up.
+   * Returns undefined for an event without that member.
+   */
+  stopReasonIn?(event: JsonObject): unknown;
   /**
    * For an API that nests its errors, returns the object within the event that has the `error`
    * member.
