@@ -202,9 +202,10 @@ export function tokensIn({
   eval_count: written,
 }: JsonObject): Partial<TokenCounts> {
   if (isObject(usage)) {
-    // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache, so
-    // those are added.
-    const inputTokens = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
+    // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache or
+    // written to it, so those are added.
+    const cacheTokens = Number(usage.cache_read_input_tokens ?? 0) + Number(usage.cache_creation_input_tokens ?? 0);
+    const inputTokens = usage.prompt_tokens ?? Number(usage.input_tokens) + cacheTokens;
     return tokenCountsOf(inputTokens, usage.completion_tokens ?? usage.output_tokens);
   }
   if (read !== undefined) return tokenCountsOf(read, written);
