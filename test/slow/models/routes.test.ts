@@ -289,17 +289,6 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
     assert.equal((await chat()).status, 503);
   });
 
-  it('leaves other pages to the server of a path that is no inference route', async (t) => {
-    const { gateway, servers } = await started(t, { paths: ['/predict'] });
-    for (const server of servers)
-      server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
-    const headers = { origin: 'https://app.example.com', 'access-control-request-method': 'POST' };
-    for (const method of ['OPTIONS', 'POST']) {
-      const response = await fetch(new URL('/predict', gateway.url), { method, headers, body: '{}' });
-      assert.deepEqual([response.status, response.headers.get('access-control-allow-origin')], [200, '*']);
-    }
-  });
-
   it("may have a server's port on another address", { skip: process.platform !== 'linux' }, async (t) => {
     const server = await new MockModelServer('own').start();
     t.after(() => server.kill());

@@ -49,6 +49,17 @@ export class Cors {
 }
 
 /**
+ * Returns the origin of another site's page that has sent a request without `Origin`, as it does for
+ * an image, a script or a link. A page that hides its address has the origin `null`. In the mode
+ * `cors`, only a desktop application can leave `Origin` out.
+ */
+export function embeddingOrigin(headers: IncomingHttpHeaders): string | undefined {
+  const { origin, referer = '', 'sec-fetch-site': site, 'sec-fetch-mode': mode } = headers;
+  if (origin !== undefined || site !== 'cross-site' || mode === 'cors') return undefined;
+  return URL.canParse(referer) ? new URL(referer).origin : 'null';
+}
+
+/**
  * Normalizes a configured origin to the form that browsers send, which has no default port and no
  * trailing slash.
  * @throws RpcError `INVALID_ARGUMENT`
@@ -66,6 +77,9 @@ function toOrigin(text: string): string {
  * origin, because browsers send the origin `null` for a local file or a sandboxed page.
  */
 const DESKTOP_APP_ORIGIN = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
-/** Docker Desktop's containers reach loopback as `host.docker.internal`. */
+/**
+ * The hosts that no web site can own: IP addresses, names without a dot, and names in domains that
+ * public DNS does not serve, such as Docker's `host.docker.internal`.
+ */
 const LOCAL_HOST = /^(?:\[[^\]]+\]|[\d.]+|[\w-]*|[\w.-]+\.(?:localhost|localdomain|local|internal))\.?(?::\d*)?$/iu;
 const LOOPBACK_ORIGIN = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;
