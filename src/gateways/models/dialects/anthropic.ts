@@ -1,5 +1,6 @@
 import { isObject, type JsonObject, type OpenAiError } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { toEvent } from '../responses/server-events.ts';
 import { isFailureStatus } from '../responses/server-failure.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
@@ -12,12 +13,14 @@ export const ANTHROPIC_DIALECT: Dialect = {
 
 const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
+  // `message_delta` is listed so that a request that is aborted before its first token fails over.
   preambleTypes: ['message_start', 'content_block_start', 'message_delta'],
   isChunk: ({ type }) => type === 'content_block_delta',
   isLast: ({ type }) => type === 'message_stop',
   stopReasonIn: ({ type, delta }) => (type === 'message_delta' && isObject(delta) ? delta.stop_reason : undefined),
   failureEvent,
-  errorEvent: (error) => toEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
+  errorEvent: (error) =>
+    toErrorEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
 };
 
 function errorBody({ status, body }: OpenAiError): JsonObject {
@@ -32,7 +35,9 @@ function errorBody({ status, body }: OpenAiError): JsonObject {
  */
 function failureEvent(sent: JsonObject): string | undefined {
   const event = sent.error === undefined ? { type: 'error', error: sent } : sent;
-  return isObject(event.error) && event.error.type !== 'overloaded_error' ? toEvent(withRetryHint(event)) : undefined;
+  return isObject(event.error) && event.error.type !== 'overloaded_error'
+    ? toErrorEvent(withRetryHint(event))
+    : undefined;
 }
 
 /**
@@ -47,8 +52,8 @@ function withRetryHint(event: JsonObject): JsonObject {
   };
 }
 
-function toEvent(event: JsonObject): string {
-  return `event: error\ndata: ${JSON.stringify(event)}\n\n`;
+function toErrorEvent(event: JsonObject): string {
+  return toEvent(JSON.stringify(event), 'error');
 }
 
 const ERROR_TYPES: Readonly<Record<number, string>> = {

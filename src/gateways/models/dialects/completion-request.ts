@@ -9,13 +9,13 @@ export class CompletionRequest {
   /** The number of choices that must have a `finish_reason` before the response is complete. */
   readonly choices: number;
   readonly wantsUsage: boolean;
+  readonly isChat: boolean;
   /**
    * The reason why a response to this request can never be resumed on another server. Undefined if
    * the request allows resuming.
    */
   readonly whyNotResumable: string | undefined;
   readonly #body: JsonBody;
-  readonly #isChat: boolean;
   readonly #maxTokenFields: readonly TokenLimit[];
   readonly #minTokenFields: readonly TokenLimit[];
 
@@ -30,7 +30,7 @@ export class CompletionRequest {
     this.wantsUsage = isObject(options) && Boolean(options.include_usage);
     this.whyNotResumable = findWhyNotResumable(json);
     this.#body = body;
-    this.#isChat = Array.isArray(messages);
+    this.isChat = Array.isArray(messages);
     this.#maxTokenFields = positiveFields(MAX_TOKEN_FIELDS);
     this.#minTokenFields = positiveFields(MIN_TOKEN_FIELDS);
   }
@@ -52,7 +52,7 @@ export class CompletionRequest {
     ]);
     const appendToField = (name: string, end: string): Buffer =>
       Buffer.concat([this.#body.unclosedValue(name) as Buffer, Buffer.from(end)]);
-    if (!this.#isChat)
+    if (!this.isChat)
       return this.#body.with({
         ...remainingTokenLimits,
         prompt: appendToField('prompt', JSON.stringify(text).slice(1)),
@@ -91,12 +91,14 @@ type TokenLimit = readonly [name: string, tokens: number];
  */
 function findWhyNotResumable(request: JsonObject): string | undefined {
   const { n, messages, prompt, response_format: format, tool_choice: toolChoice } = request;
-  if ((n ?? 1) !== 1) return 'n is above 1';
+  // `n_cmpl` is llama.cpp's name for `n`.
+  if ((n ?? 1) !== 1 || (request.n_cmpl ?? 1) !== 1) return 'n is above 1';
   const hasGrammar = Object.entries(request).some(([name, value]) => value && GRAMMAR_FIELDS.test(name));
   const isToolForced = isObject(toolChoice) || toolChoice === 'required';
   if (hasGrammar || isToolForced || (isObject(format) && format.type !== 'text')) return 'its output is constrained';
   if (request.echo || request.suffix) return 'it has echo or a suffix';
-  if (!Array.isArray(messages)) return typeof prompt === 'string' ? undefined : 'its prompt is not one text';
+  if (!Array.isArray(messages))
+    return typeof prompt === 'string' && !request.prompt_embeds ? undefined : 'its prompt is not one text';
   if (messages.length === 0) return 'it has no messages';
   return messages.at(-1)?.role === 'assistant' ? 'it continues a message of the client' : undefined;
 }

@@ -4,6 +4,7 @@ import { WholeResponse } from '../responses/response-reader.ts';
 import { CompletionRequest } from './completion-request.ts';
 import { CompletionStream } from './completion-stream.ts';
 import { type Dialect, hasType, type ReadResponse } from './dialect.ts';
+import { isRenderedPrompt } from './ollama.ts';
 
 /** OpenAI's chats, completions and embeddings. Their streams can be resumed. */
 export const COMPLETIONS_DIALECT: Dialect = {
@@ -14,17 +15,23 @@ export const COMPLETIONS_DIALECT: Dialect = {
 };
 
 function readCompletion(request: CompletionRequest | undefined): ReadResponse {
-  return (head, { maxBytes, skips, resumes, mayNotContinue, previous }) =>
+  return (head, { maxBytes, previous, ...options }) =>
     request && head.status === 200 && hasType(head, 'text/event-stream')
-      ? new CompletionStream(
-          request,
-          { resumes, mayNotContinue, skips, maxLength: maxBytes },
-          previous as CompletionStream | undefined,
-        )
-      : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object', isCutOff });
+      ? new CompletionStream(request, { ...options, maxLength: maxBytes }, previous as CompletionStream | undefined)
+      : new WholeResponse(head, {
+          maxBytes,
+          skips: options.skips,
+          expects: request ? 'noChoices' : 'object',
+          isCutOff,
+        });
 }
 
-/** Other servers may leave out the finish reason of a whole answer, but Ollama never does. */
-function isCutOff({ system_fingerprint: fingerprint, choices }: JsonObject): boolean {
-  return fingerprint === 'fp_ollama' && Array.isArray(choices) && choices[0]?.finish_reason === null;
+/**
+ * Ollama gives up when a token keeps repeating, and sends the text so far without a finish reason.
+ * Other servers may omit the finish reason of a complete answer, so the rule applies only to Ollama.
+ */
+function isCutOff(response: JsonObject): boolean {
+  const { system_fingerprint: fingerprint, choices } = response;
+  const isUnfinished = Array.isArray(choices) && choices[0]?.finish_reason === null;
+  return fingerprint === 'fp_ollama' && isUnfinished && !isRenderedPrompt(response);
 }

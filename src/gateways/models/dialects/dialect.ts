@@ -50,8 +50,8 @@ export interface ReadOptions {
   readonly skips: ShouldWithholdRefusal;
   /** Whether another server may continue this response. */
   readonly resumes: boolean;
-  /** Whether the server may be unable to continue a text, so that an empty rest is a failure. */
-  readonly mayNotContinue?: boolean;
+  /** Whether this server is known to continue a chat's final assistant message. */
+  readonly continuesText: boolean;
   /** The reader of the previous server, if that server failed in the middle of the stream. */
   readonly previous: StreamReader | undefined;
 }

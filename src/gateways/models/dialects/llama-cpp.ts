@@ -1,4 +1,5 @@
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { toEvent } from '../responses/server-events.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** llama.cpp's native `/completion` and `/infill` routes, which code editors use. */
@@ -15,5 +16,5 @@ export const LLAMA_CPP_DIALECT: Dialect = {
 const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
   isChunk: ({ stop }) => stop === false,
-  errorEvent: ({ body }) => `data: ${JSON.stringify(body)}\n\n`,
+  errorEvent: ({ body }) => toEvent(JSON.stringify(body)),
 };

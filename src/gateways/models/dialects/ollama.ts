@@ -2,14 +2,20 @@ import { createHash } from 'node:crypto';
 import type { ListedModel } from '../relay/model-list.ts';
 import type { JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { escapeLineSeparators } from '../responses/server-events.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Ollama's native API, under `/api`. */
 export const OLLAMA_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readNonResumable(STREAM_FORMAT, ({ done }) => done === false),
+  prepare: () => readNonResumable(STREAM_FORMAT, (response) => response.done === false && !isRenderedPrompt(response)),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
+
+/** Whether Ollama has responded to `_debug_render_only`, which it never marks as finished. */
+export function isRenderedPrompt(response: JsonObject): boolean {
+  return response._debug_info !== undefined;
+}
 
 /**
  * Returns a model's entry in the format of Ollama's `/api/tags`. The source, `/v1/models`, has
@@ -43,5 +49,5 @@ const STREAM_FORMAT: StreamFormat = {
   errorCode: 500,
   isChunk: ({ done }) => done === false,
   isLast: ({ done }) => done === true,
-  errorEvent: (error) => `${JSON.stringify(OLLAMA_DIALECT.errorBody(error))}\n`,
+  errorEvent: (error) => `${escapeLineSeparators(JSON.stringify(OLLAMA_DIALECT.errorBody(error)))}\n`,
 };

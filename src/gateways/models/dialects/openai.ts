@@ -1,6 +1,7 @@
 import type { ListedModel } from '../relay/model-list.ts';
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { toEvent } from '../responses/server-events.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /**
@@ -34,7 +35,7 @@ export function toOpenAiModel({ name, details }: ListedModel): JsonObject {
 const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
   isChunk: ({ type }) => String(type).endsWith('delta'),
-  errorEvent: ({ body }) => `data: ${JSON.stringify(body)}\n\n`,
+  errorEvent: ({ body }) => toEvent(JSON.stringify(body)),
 };
 
 const RESPONSES_STREAM: StreamFormat = {
@@ -51,5 +52,5 @@ const RESPONSES_STREAM: StreamFormat = {
   // The error is written twice: the API's documentation specifies top-level fields, but the
   // official client throws only if the event has an `error` member.
   errorEvent: ({ body }, sequence) =>
-    `event: error\ndata: ${JSON.stringify({ ...body.error, ...body, type: 'error', sequence_number: sequence })}\n\n`,
+    toEvent(JSON.stringify({ ...body.error, ...body, type: 'error', sequence_number: sequence }), 'error'),
 };

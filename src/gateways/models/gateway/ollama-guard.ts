@@ -141,10 +141,14 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
   }
 }
 
-/** Yields a 404 in Ollama's place, for a request that continues what Ollama does not have. */
+/**
+ * Yields a 404 on Ollama's behalf, for a request that continues an earlier response. Ollama ignores
+ * `previous_response_id`, and puts the prompt of a resumed completion into its chat template. In
+ * both cases it would start a new answer, with status 200.
+ */
 export async function* refuseForOllama(): AsyncGenerator<ResponsePart> {
-  const message = 'Ollama cannot continue an earlier response: send the whole conversation';
-  const { status, body } = toOpenAiError(new RequestError(404, 'not_found', { message }));
+  const message = 'Ollama stores no responses: send the whole conversation instead of previous_response_id';
+  const { status, body } = toOpenAiError(new RequestError(404, 'previous_response_not_found', { message }));
   yield { head: { status, headers: [['content-type', 'application/json']] }, bytes: Buffer.from(JSON.stringify(body)) };
 }
 

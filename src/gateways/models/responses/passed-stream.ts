@@ -25,7 +25,7 @@ export class PassedStream implements StreamReader {
   readonly #shouldWithhold: ShouldWithholdRefusal;
   #heldText = '';
   #hasContent = false;
-  /** Null if events have had a place for the reason why the response stops, but none has named one. */
+  /** The first stop reason other than null, or null if the server has sent only that. */
   #stopReason: unknown;
   /** The event in which the server reported its failure. */
   #failedEvent: string | undefined;
@@ -76,7 +76,7 @@ export class PassedStream implements StreamReader {
     const event = data === undefined ? undefined : parseJson(data);
     const eventType = isObject(event) ? String(event.type) : '';
     const isProgress = isObject(event) && isPrefillProgress(event);
-    if (isObject(event)) this.failure = this.#abortIn(event);
+    if (isObject(event) && !this.isComplete) this.failure = this.#detectAbort(event);
     if (data !== undefined && eventType !== 'ping' && !this.failure) {
       this.progress++;
       this.failure =
@@ -119,8 +119,11 @@ export class PassedStream implements StreamReader {
     return undefined;
   }
 
-  /** An event may report only usage, so a missing stop reason counts only at the stream's end. */
-  #abortIn(event: JsonObject): RpcError | undefined {
+  /**
+   * Returns a failure if the event shows that the server has aborted the request. An event that
+   * only reports usage has a null stop reason too, so that reason is judged at the last event.
+   */
+  #detectAbort(event: JsonObject): RpcError | undefined {
     const reason = this.#format.stopReasonIn?.(event);
     if (reason !== undefined) this.#stopReason ??= reason;
     return this.#stopReason === null && this.#format.isLast?.(event) ? serverAborted() : abortIn(event);
@@ -157,8 +160,8 @@ export interface StreamFormat {
    */
   isLast?(event: JsonObject): boolean;
   /**
-   * Returns the event's reason why the response stops, which is null if the server has given up.
-   * Returns undefined for an event without that member.
+   * Returns the event's stop reason, or undefined if the event has no such member. A stream whose
+   * stop reasons are all null counts as aborted.
    */
   stopReasonIn?(event: JsonObject): unknown;
   /**

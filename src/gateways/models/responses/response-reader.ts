@@ -94,7 +94,7 @@ export interface WholeOptions {
    * By default, the client receives every such response.
    */
   readonly skips?: ShouldWithholdRefusal;
-  /** Whether a response with status 200 says that the server gave up before its end. */
+  /** Whether a response with status 200 shows that the server gave up before the answer's end. */
   readonly isCutOff?: ((response: JsonObject) => boolean) | undefined;
 }
 
@@ -164,11 +164,8 @@ export class WholeResponse implements ResponseReader {
     if (this.#options.expects === 'noChoices' && json.choices !== undefined)
       return serverFailed('invalid', 'responded without the stream that was asked for');
     this.tokens = tokensIn(json);
-    // For `_debug_render_only`, Ollama only renders the prompt, and marks nothing as finished.
-    if (json._debug_info === undefined && this.#options.isCutOff?.(json)) return serverAborted();
-    return json.error || json.object === 'error'
-      ? failureInEvent(json, this.#joinedChunks(), this.#options.skips)
-      : abortIn(json);
+    if (json.error || json.object === 'error') return failureInEvent(json, this.#joinedChunks(), this.#options.skips);
+    return this.#options.isCutOff?.(json) ? serverAborted() : abortIn(json);
   }
 }
 

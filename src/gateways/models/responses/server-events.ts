@@ -61,5 +61,15 @@ export function isErrorEvent(event: string): boolean {
   return /^event: ?error\r?$/mu.test(event);
 }
 
+/** Returns a server-sent event with this JSON text as its data. */
+export function toEvent(json: string, name?: string): string {
+  return `${name === undefined ? '' : `event: ${name}\n`}data: ${escapeLineSeparators(json)}\n\n`;
+}
+
+/** Escapes the characters that JSON allows in a string, but at which Python splits lines. */
+export function escapeLineSeparators(json: string): string {
+  return json.replace(/[\u0085\u2028\u2029]/gu, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
+
 /** A comment in an event stream, which keeps the connection open and which clients ignore. */
 export const KEEP_ALIVE_COMMENT = ': waiting\n\n';

@@ -14,6 +14,7 @@ import {
   relayService,
   unlistedPath,
 } from '../relay/relay-method.ts';
+import { toEvent } from '../responses/server-events.ts';
 
 /** A message of a conversation. */
 export interface ChatMessage {
@@ -104,7 +105,7 @@ class GeneratedReply {
   async *asEvents(): AsyncGenerator<ResponsePart, void> {
     let head: ResponseHead | undefined = EVENT_STREAM_HEAD;
     const formatEvent = (rest: JsonObject): string =>
-      `data: ${JSON.stringify({ ...this.#idFields, object: 'chat.completion.chunk', ...rest })}\n\n`;
+      toEvent(JSON.stringify({ ...this.#idFields, object: 'chat.completion.chunk', ...rest }));
     const formatChoiceEvent = (delta: JsonObject, reason: string | null): string =>
       formatEvent({
         choices: [{ index: 0, delta: head ? { role: 'assistant', ...delta } : delta, finish_reason: reason }],

@@ -11,7 +11,7 @@ function streamOf(request: AnyJson, resumes = true, previous?: CompletionStream)
   const body = new JsonBody(Buffer.from(JSON.stringify(request)));
   return new CompletionStream(
     new CompletionRequest(body, body.parseShortened(1e6) as AnyJson),
-    { resumes, maxLength: 10_000 },
+    { resumes, continuesText: true, maxLength: 10_000 },
     previous,
   );
 }
