@@ -90,15 +90,14 @@ type TokenLimit = readonly [name: string, tokens: number];
  * the middle of the text.
  */
 function findWhyNotResumable(request: JsonObject): string | undefined {
-  const { n, messages, prompt, response_format: format, tool_choice: toolChoice } = request;
+  const { n, messages, prompt, prompt_embeds: embeds, response_format: format, tool_choice: toolChoice } = request;
   // `n_cmpl` is llama.cpp's name for `n`.
   if ((n ?? 1) !== 1 || (request.n_cmpl ?? 1) !== 1) return 'n is above 1';
   const hasGrammar = Object.entries(request).some(([name, value]) => value && GRAMMAR_FIELDS.test(name));
   const isToolForced = isObject(toolChoice) || toolChoice === 'required';
   if (hasGrammar || isToolForced || (isObject(format) && format.type !== 'text')) return 'its output is constrained';
   if (request.echo || request.suffix) return 'it has echo or a suffix';
-  if (!Array.isArray(messages))
-    return typeof prompt === 'string' && !request.prompt_embeds ? undefined : 'its prompt is not one text';
+  if (!Array.isArray(messages)) return typeof prompt === 'string' && !embeds ? undefined : 'its prompt is not one text';
   if (messages.length === 0) return 'it has no messages';
   return messages.at(-1)?.role === 'assistant' ? 'it continues a message of the client' : undefined;
 }

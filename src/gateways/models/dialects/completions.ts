@@ -4,7 +4,6 @@ import { WholeResponse } from '../responses/response-reader.ts';
 import { CompletionRequest } from './completion-request.ts';
 import { CompletionStream } from './completion-stream.ts';
 import { type Dialect, hasType, type ReadResponse } from './dialect.ts';
-import { isRenderedPrompt } from './ollama.ts';
 
 /** OpenAI's chats, completions and embeddings. Their streams can be resumed. */
 export const COMPLETIONS_DIALECT: Dialect = {
@@ -15,23 +14,16 @@ export const COMPLETIONS_DIALECT: Dialect = {
 };
 
 function readCompletion(request: CompletionRequest | undefined): ReadResponse {
-  return (head, { maxBytes, previous, ...options }) =>
+  return (head, { maxBytes, skips, previous, ...rest }) =>
     request && head.status === 200 && hasType(head, 'text/event-stream')
-      ? new CompletionStream(request, { ...options, maxLength: maxBytes }, previous as CompletionStream | undefined)
-      : new WholeResponse(head, {
-          maxBytes,
-          skips: options.skips,
-          expects: request ? 'noChoices' : 'object',
-          isCutOff,
-        });
+      ? new CompletionStream(request, { ...rest, skips, maxLength: maxBytes }, previous as CompletionStream | undefined)
+      : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object', isCutOff });
 }
 
 /**
- * Ollama gives up when a token keeps repeating, and sends the text so far without a finish reason.
- * Other servers may omit the finish reason of a complete answer, so the rule applies only to Ollama.
+ * Ollama omits the finish reason only if it has given up, or has merely rendered the prompt for
+ * `_debug_render_only`. Other servers may omit the finish reason of a complete answer.
  */
-function isCutOff(response: JsonObject): boolean {
-  const { system_fingerprint: fingerprint, choices } = response;
-  const isUnfinished = Array.isArray(choices) && choices[0]?.finish_reason === null;
-  return fingerprint === 'fp_ollama' && isUnfinished && !isRenderedPrompt(response);
+function isCutOff({ system_fingerprint: fingerprint, choices, _debug_info: rendered }: JsonObject): boolean {
+  return fingerprint === 'fp_ollama' && !rendered && Array.isArray(choices) && choices[0]?.finish_reason === null;
 }

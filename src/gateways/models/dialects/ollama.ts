@@ -8,14 +8,10 @@ import { type Dialect, readNonResumable } from './dialect.ts';
 /** Ollama's native API, under `/api`. */
 export const OLLAMA_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readNonResumable(STREAM_FORMAT, (response) => response.done === false && !isRenderedPrompt(response)),
+  // Ollama never marks its response to `_debug_render_only` as done.
+  prepare: () => readNonResumable(STREAM_FORMAT, ({ done, _debug_info: rendered }) => done === false && !rendered),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
-
-/** Whether Ollama has responded to `_debug_render_only`, which it never marks as finished. */
-export function isRenderedPrompt(response: JsonObject): boolean {
-  return response._debug_info !== undefined;
-}
 
 /**
  * Returns a model's entry in the format of Ollama's `/api/tags`. The source, `/v1/models`, has

@@ -119,10 +119,7 @@ export class PassedStream implements StreamReader {
     return undefined;
   }
 
-  /**
-   * Returns a failure if the event shows that the server has aborted the request. An event that
-   * only reports usage has a null stop reason too, so that reason is judged at the last event.
-   */
+  /** An event that only reports usage has a null stop reason too, so the last event decides. */
   #detectAbort(event: JsonObject): RpcError | undefined {
     const reason = this.#format.stopReasonIn?.(event);
     if (reason !== undefined) this.#stopReason ??= reason;
