@@ -14,17 +14,16 @@ export const COMPLETIONS_DIALECT: Dialect = {
 };
 
 function readCompletion(request: CompletionRequest | undefined): ReadResponse {
-  return (head, { maxBytes, skips, resumes, mayNotContinue, previous }) =>
+  return (head, { maxBytes, skips, previous, ...rest }) =>
     request && head.status === 200 && hasType(head, 'text/event-stream')
-      ? new CompletionStream(
-          request,
-          { resumes, mayNotContinue, skips, maxLength: maxBytes },
-          previous as CompletionStream | undefined,
-        )
+      ? new CompletionStream(request, { ...rest, skips, maxLength: maxBytes }, previous as CompletionStream | undefined)
       : new WholeResponse(head, { maxBytes, skips, expects: request ? 'noChoices' : 'object', isCutOff });
 }
 
-/** Other servers may leave out the finish reason of a whole answer, but Ollama never does. */
-function isCutOff({ system_fingerprint: fingerprint, choices }: JsonObject): boolean {
-  return fingerprint === 'fp_ollama' && Array.isArray(choices) && choices[0]?.finish_reason === null;
+/**
+ * Ollama omits the finish reason only if it has given up, or has merely rendered the prompt for
+ * `_debug_render_only`. Other servers may omit the finish reason of a complete answer.
+ */
+function isCutOff({ system_fingerprint: fingerprint, choices, _debug_info: rendered }: JsonObject): boolean {
+  return fingerprint === 'fp_ollama' && !rendered && Array.isArray(choices) && choices[0]?.finish_reason === null;
 }

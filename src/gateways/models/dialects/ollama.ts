@@ -2,12 +2,14 @@ import { createHash } from 'node:crypto';
 import type { ListedModel } from '../relay/model-list.ts';
 import type { JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { escapeLineSeparators } from '../responses/server-events.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Ollama's native API, under `/api`. */
 export const OLLAMA_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readNonResumable(STREAM_FORMAT, ({ done }) => done === false),
+  // Ollama never marks its response to `_debug_render_only` as done.
+  prepare: () => readNonResumable(STREAM_FORMAT, ({ done, _debug_info: rendered }) => done === false && !rendered),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
 
@@ -43,5 +45,5 @@ const STREAM_FORMAT: StreamFormat = {
   errorCode: 500,
   isChunk: ({ done }) => done === false,
   isLast: ({ done }) => done === true,
-  errorEvent: (error) => `${JSON.stringify(OLLAMA_DIALECT.errorBody(error))}\n`,
+  errorEvent: (error) => `${escapeLineSeparators(JSON.stringify(OLLAMA_DIALECT.errorBody(error)))}\n`,
 };
