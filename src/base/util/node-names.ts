@@ -59,6 +59,9 @@ function nodeNamesIn({ subjectNames, isSelfSigned }: CertificateNames): readonly
 /** The wildcard node id. A certificate with this id is valid for every node. */
 export const ANY_NODE = '*';
 
+/** The host name in a node's certificate, wherever it runs. Its peers check its node id instead. */
+export const NODE_SERVER_NAME = 'localhost';
+
 const NODE_NAME_PREFIX = 'rpcnet:node:';
 
 interface CertificateNames {

@@ -1,14 +1,15 @@
 import { AsyncResource } from 'node:async_hooks';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Connection } from '../../base/interfaces/transport.ts';
+import type { Connection, Peer } from '../../base/interfaces/transport.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { AddressCounts } from '../../base/util/address-counts.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
-import type { Admission } from '../engine/admission.ts';
+import { type Admission, expelledCallerError } from '../engine/admission.ts';
 import { CloseCode } from '../engine/close-code.ts';
 import type { MethodTable } from '../engine/method-table.ts';
 import { ServerCalls } from '../engine/server-calls.ts';
 import type { CallMeter } from '../meters/call-meter.ts';
+import { scheduleAtExpiry } from '../peer-expiry.ts';
 import type { Runtime } from '../runtime.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
 import type { ServerSettings } from './server-options.ts';
@@ -63,6 +64,8 @@ export class ServerConnections {
     const { logger } = runtime;
     const { address } = connection.peer;
     logger.debug('a client has connected', { address, transport: connection.protocol });
+    const onExpiry = (): void => calls.retire("the client's certificate has expired");
+    const expiryTimer = scheduleAtExpiry(connection.peer, runtime.clock, onExpiry);
     const calls: ServerCalls = new ServerCalls(
       connection,
       {
@@ -76,6 +79,7 @@ export class ServerConnections {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);
           releaseAddressCount();
+          expiryTimer?.cancel();
           recordClose();
           logger.debug('a client has disconnected', { address, reason: info.reason });
           if (info.code === CloseCode.PROTOCOL_ERROR)
@@ -94,6 +98,14 @@ export class ServerConnections {
       },
     );
     this.#connections.set(calls, new Deferred());
+  }
+
+  /** Fails the running calls of expelled nodes, and refuses their further calls. */
+  refuseExpelled(isExpelled: (peer: Peer) => boolean): void {
+    const { admission } = this.#parts;
+    admission.isExpelled = isExpelled;
+    for (const call of this.all().flatMap((calls) => calls.all()))
+      if (admission.refusesAsExpelled(call, call.peer)) call.failNow(expelledCallerError());
   }
 
   #limitReached(host: string, { maxConnections, maxConnectionsPerAddress }: ServerSettings): string | undefined {

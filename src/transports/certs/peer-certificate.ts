@@ -10,6 +10,7 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
     subjectNames: splitSubjectNames(certificate.subjectAltName),
     fingerprint256: certificate.fingerprint256,
     raw: certificate.raw,
+    expiresAt: expiryOf(certificate),
     ...(isSelfSigned(certificate) ? { isSelfSigned: true } : {}),
   };
 }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { setImmediate } from 'node:timers';
+import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Logger } from '../../base/interfaces/environment.ts';
 import type {
@@ -30,8 +30,16 @@ import { watchForClosedPort } from './closed-port.ts';
 import { warnOfOverflow } from './overflow-warning.ts';
 import { QuicConnection } from './quic-connection.ts';
 import { loadEngine, mtuOf, QuicSocket } from './quic-engine.ts';
-import { cannotSharePort, type EngineEnd, handshakeError, identityError, listenError } from './quic-error.ts';
-import { pinsOf, QuicSessions } from './quic-sessions.ts';
+import {
+  CLOSED_PORT,
+  cannotSharePort,
+  type EngineEnd,
+  handshakeError,
+  identityError,
+  listenError,
+} from './quic-error.ts';
+import { QuicSessions } from './quic-sessions.ts';
+import { trustOf } from './quic-trust.ts';
 
 /**
  * Returns the QUIC transport, which runs on the engine in `native/`. Each lane is a bidirectional
@@ -107,6 +115,11 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
         // A client with an expired certificate can get this far only by resuming a session, because
         // a full handshake checks the dates.
         if (expiresAt < Date.now()) return connection.close(CERTIFICATE_REFUSED, describeRefusal('CERT_HAS_EXPIRED'));
+        // The timer is late if the wall clock has jumped, so an expired authority may have counted.
+        if (served.changesAt < Date.now()) {
+          serveWithOptions(served.options);
+          return connection.close(0, 'an authority of the server has just expired');
+        }
         if (connections.size >= checkedOptions.maxConnections)
           return connection.close(
             0,
@@ -118,13 +131,16 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     },
     formatAddress(ip, port),
   );
-  const serveWithOptions = (given: typeof checkedOptions): void =>
-    socket.engine.serve({
-      ...given,
-      pins: given.ca ? pinsOf(given.ca) : [],
-      mtu: mtuOf(ip),
-      maxBufferedBytes: options.maxBufferedBytes,
-    });
+  let served = { options: checkedOptions, changesAt: Number.POSITIVE_INFINITY };
+  let trustTimer: NodeJS.Timeout | undefined;
+  const serveWithOptions = (given: typeof checkedOptions): void => {
+    const trust = given.ca ? trustOf(given.ca) : { pins: [], changesAt: Number.POSITIVE_INFINITY };
+    socket.engine.serve({ ...given, ...trust, mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+    served = { options: given, changesAt: trust.changesAt };
+    clearTimeout(trustTimer);
+    const delayMs = Math.max(1, Math.min(trust.changesAt - Date.now(), MAX_TIMEOUT_MS));
+    if (given.ca) trustTimer = setTimeout(() => serveWithOptions(given), delayMs).unref();
+  };
   try {
     serveWithOptions(checkedOptions);
   } catch (cause) {
@@ -151,11 +167,15 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       socket.flushSoon();
     },
     close: async () => {
+      clearTimeout(trustTimer);
       for (const connection of connections) connection.close(0, 'the server closed');
       socket.close('the server closed');
     },
   };
 }
+
+/** The longest delay that `setTimeout` supports. */
+const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 function bindSocket(options: ConstructorParameters<typeof QuicSocket>[0], address: string): QuicSocket {
   try {
@@ -230,8 +250,6 @@ async function connectQuic(attempt: ConnectAttempt, signal: AbortSignal): Promis
  * connection to one as a connection to the local machine, so QUIC does the same.
  */
 const LOOPBACK_BY_WILDCARD: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
-
-const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
 /**
  * The UDP socket that all QUIC clients of the process share for one address family. It is opened
