@@ -2,7 +2,7 @@ import { warnOnce } from './mistakes.ts';
 import type { Runtime } from './runtime.ts';
 
 /**
- * Warns before buffered messages fill the heap, which the default of `maxBufferedBytes` allows in a
+ * Warns before buffered messages fill the heap, which a large `maxBufferedBytes` allows in a
  * small container. Returns a function to call with the buffered bytes whenever they have grown, or
  * undefined if the limit fits the heap. `option` is the name under which the user sets the limit.
  */

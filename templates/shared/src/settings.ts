@@ -6,8 +6,8 @@ const { env } = process;
 /** The addresses through which a node joins the cluster. SEED separates several with commas. */
 const seeds = (env.SEED ?? '127.0.0.1:4001').split(',').map((address) => address.trim());
 
-/** The memory for buffered messages. The default of 512 MiB needs a container of 2 GB. */
-export const maxBufferedBytes = Number(env.MAX_BUFFERED_MIB || 512) * 2 ** 20;
+/** The memory for buffered messages. The default follows the container's memory limit. */
+export const maxBufferedBytes = env.MAX_BUFFERED_MIB ? Number(env.MAX_BUFFERED_MIB) * 2 ** 20 : undefined;
 
 /** How a node joins the cluster. The program's first argument is the node's id. */
 export const settings = {

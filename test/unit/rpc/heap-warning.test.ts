@@ -13,13 +13,18 @@ const service = Notes.implement({ save: () => new Promise(() => {}) });
 const RECEIVERS = {
   async "the server's tuning.maxBufferedBytes"(runtime, network) {
     const address = await network.run(
-      new Server({ runtime, cert: 'cert', key: 'key' }).register(service).listen('small:1'),
+      new Server({ runtime, cert: 'cert', key: 'key', tuning: { maxBufferedBytes: 512 * MIB } })
+        .register(service)
+        .listen('small:1'),
     );
     const client = Notes.client(new Client(address, { runtime: network.host('caller') }));
     return (text) => client.save({ text });
   },
   async 'maxBufferedBytes of HttpGateway'(runtime) {
-    const gateway = new HttpGateway(service, { runtime }).route('/save', Notes.methods.save);
+    const gateway = new HttpGateway(service, { runtime, maxBufferedBytes: 512 * MIB }).route(
+      '/save',
+      Notes.methods.save,
+    );
     const init = { method: 'POST', headers: { 'content-type': 'application/json' } };
     return (text) => gateway.fetch(new Request('http://small/save', { ...init, body: JSON.stringify({ text }) }));
   },
