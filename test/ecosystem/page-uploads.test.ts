@@ -13,7 +13,7 @@ import { HttpGateway } from '../../src/http.ts';
 import { defineService, stream } from '../../src/index.ts';
 import { RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
-import { codeBlocks, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { REPOSITORY } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
 
 const photos = defineService('Photos', { add: { input: stream(z.instanceof(Uint8Array)), output: z.int() } });
@@ -31,7 +31,7 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
   after(() => browser?.close());
 
   /** Returns how often the handler has run, and the result or the error's code that the page got. */
-  async function upload(t, { location = '', isOtherOrigin = false, uploadMethod, dies = true }) {
+  async function upload(t, { isOtherOrigin = false, uploadMethod, dies = true }) {
     let runs = 0;
     const add = async (file) => {
       for await (const _ of file);
@@ -50,7 +50,7 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
       Promise.all([gateway.close({ graceMs: 0 }), ...servers.map((server) => once(server.close(), 'close'))]),
     );
     await Promise.all(servers.map((server) => once(server, 'listening')));
-    const [ownOrigin, otherOrigin] = await startNginx(t, servers, location);
+    const [ownOrigin, otherOrigin] = await startNginx(t, servers);
     const page = await browser.newPage();
     await page.goto(`${isOtherOrigin ? otherOrigin : ownOrigin}/browser.js`);
     const outcome = await page.evaluate(`import('/browser.js').then(({ httpClient }) =>
@@ -61,28 +61,21 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
   }
 
   it('runs twice with PUT and the default settings of nginx', async (t) => {
-    assert.deepEqual(await upload(t, {}), { runs: 2, outcome: 2 });
+    assert.deepEqual(await upload(t, { uploadMethod: 'PUT' }), { runs: 2, outcome: 2 });
   });
 
-  it('runs once with POST', async (t) => {
-    assert.deepEqual(await upload(t, { uploadMethod: 'POST' }), { runs: 1, outcome: 'UNAVAILABLE' });
+  it('runs once by default', async (t) => {
+    assert.deepEqual(await upload(t, {}), { runs: 1, outcome: 'UNAVAILABLE' });
   });
 
-  it('is refused with POST from another origin', async (t) => {
-    const result = await upload(t, { uploadMethod: 'POST', isOtherOrigin: true });
-    assert.deepEqual(result, { runs: 0, outcome: 'PERMISSION_DENIED' });
-  });
-
-  it("runs once with PUT from another origin and the manual's setting", async (t) => {
-    const [block] = codeBlocks(readDocument('docs/how-to/browser-files.md'), 'nginx');
-    const location = block.replace('/convert', '/api/add');
-    assert.deepEqual(await upload(t, { location, isOtherOrigin: true, dies: false }), { runs: 1, outcome: 1 });
-    assert.deepEqual(await upload(t, { location, isOtherOrigin: true }), { runs: 1, outcome: 'UNAVAILABLE' });
+  it('runs once from another origin', async (t) => {
+    assert.deepEqual(await upload(t, { isOtherOrigin: true, dies: false }), { runs: 1, outcome: 1 });
+    assert.deepEqual(await upload(t, { isOtherOrigin: true }), { runs: 1, outcome: 'UNAVAILABLE' });
   });
 });
 
 /** Serves the client and the gateways at two origins, and returns those. */
-async function startNginx(t, servers, location) {
+async function startNginx(t, servers) {
   const folder = mkdtempSync(join(tmpdir(), 'page-uploads-'));
   const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`);
@@ -95,7 +88,6 @@ async function startNginx(t, servers, location) {
         ${addresses.map((address) => `listen ${address};`).join(' ')}
         root ${join(REPOSITORY, 'dist')};
         location /api/ { proxy_pass http://gateways; }
-        ${location}
       }
     }`;
   writeFileSync(join(folder, 'nginx.conf'), configuration);

@@ -4,8 +4,7 @@ import type { JobError, jobsMethods, Output, Progress, Settings } from '../gener
 import { fetchWithProgress } from './fetch-with-progress.ts';
 import { clearErrors, form, inputs, setRunning, showFieldError, showResult, showStatus, stopButton } from './view.ts';
 
-// A proxy may repeat a PUT, which would store the file twice.
-const api = httpClient<typeof jobsMethods, JobError>('/api', { uploadMethod: 'POST' });
+const api = httpClient<typeof jobsMethods, JobError>('/api');
 
 async function runJob(settings: Settings, file: File, signal: AbortSignal): Promise<void> {
   showStatus('working', 'Uploading', 0);

@@ -7,6 +7,7 @@ import { after, before, describe, it, type TestContext } from 'node:test';
 import fc from 'fast-check';
 import { z } from 'zod';
 import { Deferred } from '../../../src/base/util/wait.ts';
+import { httpClient } from '../../../src/browser.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
 import { DEFAULT_SEED } from '../../support/bundled-sources.mjs';
@@ -196,7 +197,7 @@ for (const way of ['listener', 'fetch'] as const) {
       );
     });
 
-    it('from another origin needs PUT', async () => {
+    it('from another origin needs a method or a type for which browsers send a preflight', async () => {
       const statusOf = async (headers: Record<string, string>, method = 'POST'): Promise<number> =>
         (await ask('/save', { method, headers, body: 'a' })).status;
       assert.equal(await statusOf({ origin }), 200);
@@ -205,6 +206,23 @@ for (const way of ['listener', 'fetch'] as const) {
       assert.equal(await statusOf({ origin: 'null' }), 403);
       assert.equal(await statusOf({ 'sec-fetch-site': 'same-site' }), 403);
       assert.equal(await statusOf({ origin: 'https://other.test' }, 'PUT'), 200);
+      const typed = (type: string) => statusOf({ origin: 'https://other.test', 'content-type': type });
+      assert.equal(await typed('application/octet-stream'), 200);
+      for (const type of ['multipart/form-data; charset=utf-8; boundary=a', 'text/plain; application/octet-stream'])
+        assert.equal(await typed(type), 403, type);
+    });
+
+    it('of httpClient is accepted from another origin', async () => {
+      const fetch = (url: string, init: RequestInit) => ask(url, init);
+      const api = httpClient('/', { fetch, headers: { origin: 'https://other.test' } });
+      assert.deepEqual(await api.call('save', { width: 2 }, { file: new Blob(['a']) }), { width: 2, content: 'a' });
+    });
+
+    it("keeps the quotes in a file's name", async () => {
+      const nameOf = (response: Response) =>
+        decodeURIComponent(response.headers.get('content-disposition').split("''")[1]);
+      const body = formOf({ file: new File(['a'], '12" ü%20.jpg') });
+      assert.equal(nameOf(await ask('/echo', { body })), '12" ü%20.jpg');
     });
 
     it('from its own origin passes proxies that name the host, and says what other proxies need', async () => {

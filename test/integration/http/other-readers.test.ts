@@ -166,11 +166,14 @@ describe('an upload through gateway.fetch', () => {
     assert.deepEqual([(await gateway.fetch(upload('', 0))).status, handled], [200, ['']]);
   });
 
-  it('may be shorter than its Content-Length, because a middleware may have decoded it', async (t) => {
+  it('fails if it is shorter than its Content-Length, unless a middleware has removed that header', async (t) => {
     const { gateway, handled } = await start(t, 'HTTP/1.1');
     const encoded = upload('YWJj', 4);
     const decoded = new Request(encoded, { body: atob(await encoded.clone().text()) });
-    assert.deepEqual([(await gateway.fetch(decoded)).status, handled], [200, ['abc']]);
+    const withoutLength = new Request(decoded.clone(), { headers: {} });
+    const response = await gateway.fetch(decoded);
+    assert.deepEqual([response.status, handled], [500, []]);
+    assert.deepEqual([(await gateway.fetch(withoutLength)).status, handled], [200, ['abc']]);
   });
 });
 

@@ -279,3 +279,18 @@ describe('a stream of a page', () => {
     assert.deepEqual((await response.text()).match(/^(id|data): .{3}/gm), ['data: {"i', 'data: {"i', 'id: end']);
   });
 });
+
+describe('the name of a file that httpClient uploads', () => {
+  for (const [name, expected = name] of [
+    ['12" ü; name="a".jpg'],
+    ['a%22b.txt'],
+    ['folder\\"a".txt', '"a".txt'],
+    ['a\r\nContent-Type: b', 'a%0D%0AContent-Type: b'],
+  ])
+    it(`arrives as ${expected}`, async (t) => {
+      const files = [];
+      const { api } = await serve(t, { add: (_, file) => all(file) }, { add: ({ file }) => void files.push(file) });
+      await api.call('add', {}, { file: new File(['a'], name, { type: 'image/png' }) });
+      assert.deepEqual(files, [{ name: expected, contentType: 'image/png' }]);
+    });
+});
