@@ -45,9 +45,5 @@ export type ErrorCode = keyof typeof ERROR_CODES;
 
 /** Returns the code for a number from the wire, `UNKNOWN` for an unknown one. */
 export function codeFromNumber(value: number): ErrorCode {
-  return CODES_BY_NUMBER.get(value) ?? 'UNKNOWN';
+  return (Object.keys(ERROR_CODES) as ErrorCode[]).find((code) => ERROR_CODES[code] === value) ?? 'UNKNOWN';
 }
-
-const CODES_BY_NUMBER: ReadonlyMap<number, ErrorCode> = new Map(
-  Object.entries(ERROR_CODES).map(([code, value]) => [value, code as ErrorCode]),
-);
