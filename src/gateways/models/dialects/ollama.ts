@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
+import { escapeLineEnds } from '../../http/event-stream.ts';
 import type { ListedModel } from '../relay/model-list.ts';
 import type { JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
-import { escapeLineSeparators } from '../responses/server-events.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Ollama's native API, under `/api`. */
@@ -45,5 +45,5 @@ const STREAM_FORMAT: StreamFormat = {
   errorCode: 500,
   isChunk: ({ done }) => done === false,
   isLast: ({ done }) => done === true,
-  errorEvent: (error) => `${escapeLineSeparators(JSON.stringify(OLLAMA_DIALECT.errorBody(error)))}\n`,
+  errorEvent: (error) => `${escapeLineEnds(JSON.stringify(OLLAMA_DIALECT.errorBody(error)))}\n`,
 };

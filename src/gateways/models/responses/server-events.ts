@@ -1,4 +1,5 @@
 import { StringDecoder } from 'node:string_decoder';
+import { escapeLineEnds } from '../../http/event-stream.ts';
 
 /** Splits the bytes of a response into server-sent events, or into lines. */
 export class EventSplitter {
@@ -63,12 +64,7 @@ export function isErrorEvent(event: string): boolean {
 
 /** Returns a server-sent event with this JSON text as its data. */
 export function toEvent(json: string, name?: string): string {
-  return `${name === undefined ? '' : `event: ${name}\n`}data: ${escapeLineSeparators(json)}\n\n`;
-}
-
-/** Escapes the characters that JSON allows in a string, but at which Python splits lines. */
-export function escapeLineSeparators(json: string): string {
-  return json.replace(/[\u0085\u2028\u2029]/gu, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`);
+  return `${name === undefined ? '' : `event: ${name}\n`}data: ${escapeLineEnds(json)}\n\n`;
 }
 
 /** A comment in an event stream, which keeps the connection open and which clients ignore. */
