@@ -46,7 +46,7 @@ export class BodyMemory {
     const setting =
       budgetBytes === this.maxParsedBytes
         ? 'the heap limit, with --max-old-space-size in NODE_OPTIONS'
-        : 'server.tuning.maxBufferedBytes';
+        : "server.tuning.maxBufferedBytes, or the container's memory limit";
     const log = new ThrottledLog(runtime);
     const listener = { onWait: () => warnOfFullMemory(log, setting, budgetBytes) };
     this.#smallBodyBudget = new RequestMemory(budgetBytes, runtime.clock, listener);

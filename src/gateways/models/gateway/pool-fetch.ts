@@ -4,7 +4,7 @@ import { onAbort } from '../../../base/util/abort.ts';
 import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
 import { Pool } from '../../../node/create-pool.ts';
 import { ClusterNode } from '../../../node/join-cluster.ts';
-import { DEFAULT_MAX_BUFFERED_BYTES } from '../../../rpc/server/server-options.ts';
+import { defaultBufferedBytes } from '../../../rpc/server/server-options.ts';
 import { isBytes } from '../../../rpc/wire/values/built-ins.ts';
 import type { SentResponse } from '../../http/send-response.ts';
 import { RequestError } from '../relay/openai-error.ts';
@@ -53,7 +53,8 @@ export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<Rout
  * call.
  */
 function routeFromOutside({ workers, host }: Pool, settings: RoutingSettings): FetchRouting {
-  const server = { runtime: host.runtime, ...host.meters, settings: { maxBufferedBytes: DEFAULT_MAX_BUFFERED_BYTES } };
+  const maxBufferedBytes = defaultBufferedBytes(host.runtime);
+  const server = { runtime: host.runtime, ...host.meters, settings: { maxBufferedBytes } };
   const { router, log } = createRouting({ workers, server }, settings);
   const respond: ModelRouter['respond'] = (request) =>
     workers

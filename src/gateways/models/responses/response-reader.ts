@@ -131,7 +131,7 @@ export class WholeResponse implements ResponseReader {
     this.chunks.push(bytes);
     this.progress += bytes.length;
     if (this.progress > maxBytes)
-      this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
+      this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes: ${SIZE_ADVICE}`);
     else if (this.#summary) this.#summary.add(bytes);
     else if (this.#shouldCheckBody && this.progress > PARSED_WHOLE_BYTES) {
       this.#summary = new JsonSummary();
@@ -217,3 +217,4 @@ function tokenCountsOf(input: unknown, output: unknown): Partial<TokenCounts> {
 }
 
 const PARSED_WHOLE_BYTES = 65_536;
+const SIZE_ADVICE = "ask for less at once, or raise the gateway's memory limit or its server.tuning.maxBufferedBytes";

@@ -36,6 +36,11 @@ describe('a response without a stream', () => {
     it(`counts as ${outcome} if it is ${what}`, () => {
       assert.equal(read(path, JSON.stringify(body), { type: 'application/json' }).outcome, outcome);
     });
+
+  it('names the limit to raise if it is too large', () => {
+    const { reader } = read(CHAT_PATH, JSON.stringify(chat('stop')), { type: 'application/json', maxBytes: 10 });
+    assert.match(reader.failure.message, /more than 10 bytes: .*raise .*server\.tuning\.maxBufferedBytes/);
+  });
 });
 
 describe('a streamed message', () => {
