@@ -23,6 +23,13 @@ describe('the default of maxBufferedBytes', () => {
       assert.equal(limitOf({ maxBufferedBytes: 999 * MIB }), 999 * MIB);
     });
 
+  it('leaves room for the largest message that a server allows, up to 512 MiB', () => {
+    const runtime = { ...new TestNetwork().host('server'), memoryLimitBytes: 512 * MIB };
+    const limitOf = (mib) =>
+      new Server({ runtime, cert: 'cert', key: 'key', maxMessageBytes: mib * MIB }).settings.maxBufferedBytes / MIB;
+    assert.deepEqual([32, 200, 900].map(limitOf), [64, 200, 512]);
+  });
+
   it('makes a burst wait at a gateway in a small container, and names the option to raise', async () => {
     const network = new TestNetwork();
     const Notes = defineService('Notes', { save: { input: z.object({ text: z.string() }) } });
