@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
+import { API_ENTRIES } from '../api-entries.mjs';
 
 /** A page's name in the sidebar is its title. */
 const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1];
@@ -36,18 +37,6 @@ const internals = group(
   'Internals',
   ['README', ...listed].map((page) => posix.join('docs/internals', page)),
 );
-
-const entries = [
-  '',
-  '/cluster',
-  '/http',
-  '/browser',
-  '/models',
-  '/testing',
-  '/admin',
-  '/opentelemetry',
-  '/codegen',
-].map((name) => `rpcnet${name}`);
 
 export default {
   title: 'RpcNet',
@@ -89,7 +78,9 @@ export default {
     ],
     sidebar: {
       ...Object.fromEntries(internals.items.map(({ link }) => [link, [internals]])),
-      '/api/': [{ text: 'API reference', items: entries.map((name) => ({ text: name, link: `/api/${name}/` })) }],
+      '/api/': [
+        { text: 'API reference', items: API_ENTRIES.map(({ name }) => ({ text: name, link: `/api/${name}/` })) },
+      ],
       '/': manual,
     },
   },

@@ -13,9 +13,10 @@ describe('the site of the manual', needs('chromium'), () => {
   let site: RunningProgram;
   let browser: Browser;
   let page: Page;
+  let port: number;
 
   before(async () => {
-    const [port] = await freePorts(1);
+    [port] = await freePorts(1);
     site = new RunningProgram(`PORT=${port} exec node site/build.mjs`, REPOSITORY);
     await site.waitFor(`:${port}`, 0, 600_000);
     browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
@@ -54,6 +55,24 @@ describe('the site of the manual', needs('chromium'), () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
     await page.getByText('How the node closes when the process receives SIGTERM').waitFor();
+  });
+
+  it('opens the API of each entry point from the sidebar', async () => {
+    await page.goto('/api/rpcnet/cluster/', { waitUntil: 'networkidle' });
+    const names = await page.locator('.VPSidebar a').allTextContents();
+    assert.ok(names.includes('rpcnet/browser'), names.join());
+    for (const name of names) {
+      await page.locator('.VPSidebar').getByRole('link', { name, exact: true }).click();
+      await page.locator('h1', { hasText: new RegExp(`^${name}\\s`) }).waitFor();
+    }
+  });
+
+  it('listens on loopback only', needs('ss'), () => {
+    const sockets = shell(`ss -Hltn sport = :${port}`).trim().split('\n');
+    assert.deepEqual(
+      sockets.map((line) => line.split(/\s+/)[3]),
+      [`127.0.0.1:${port}`],
+    );
   });
 
   it('has every page in its menu, and shows it on a phone without errors', async () => {
