@@ -38,6 +38,8 @@ export interface WritePlace {
   readonly locals: LocalNames;
   /** The shape whose write function is being emitted, if any. */
   readonly inside: Shape | undefined;
+  /** The value's limits, whose bounds replace those of an integer type in the error message. */
+  readonly limits?: readonly Limits[];
 }
 
 /**
@@ -104,7 +106,7 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
         ],
       ]);
     case 'limited':
-      emitWrite(file, withoutLimits(bareType), place);
+      emitWrite(file, withoutLimits(bareType), { ...place, limits: effectiveLimits(bareType) });
       for (const { isOutside, expected } of limitChecks(file, bareType, { local, hint: constantNameHint(place) }))
         file.line(`if (${isOutside}) throw ${file.call('outOfLimits', local, quote(expected), ...place.path)};`);
       return;
@@ -239,9 +241,13 @@ const FIELDS_PER_WORD = 28;
 function writeScalar(file: FileWriter, scalar: Scalar, place: WritePlace): void {
   const { write, argument, expected } = SCALAR_CALLS[scalar];
   const writeCallText = file.call(write, 'writer', place.local, ...(argument === undefined ? [] : [argument]));
+  const min = Math.ceil(Math.max(...(place.limits ?? []).map((limits) => limits.min ?? -Infinity)));
+  const max = Math.floor(Math.min(...(place.limits ?? []).map((limits) => limits.max ?? Infinity)));
+  const toRange = (_: string, low: string, high: string): string =>
+    `from ${min > -Infinity ? min : low} to ${max < Infinity ? max : high}`;
   // An invalid value may be deep inside the JSON, so `writeJson` throws instead of returning false.
   if (scalar === 'json') withErrorPath(file, place, () => file.line(`${writeCallText};`));
-  else refuseUnless(file, [writeCallText, expected], place);
+  else refuseUnless(file, [writeCallText, expected.replace(/from (.+) to (.+)/u, toRange)], place);
 }
 
 /** Emits statements inside a `try` block whose `catch` adds the current path to the error. */

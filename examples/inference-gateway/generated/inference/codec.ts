@@ -98,7 +98,7 @@ function writeGenerateParameters(value: GenerateParameters, writer: ByteWriter):
   if (present === 0) return;
   writer.writeVarint(present);
   if (after !== undefined) {
-    if (!writeSigned(writer, after, 2147483647)) throw mismatch(after, 'an integer from -2147483648 to 2147483647', 'after');
+    if (!writeSigned(writer, after, 2147483647)) throw mismatch(after, 'an integer from 0 to 2147483647', 'after');
     if (!(after >= 0)) throw outOfLimits(after, 'a number of at least 0', 'after');
   }
 }

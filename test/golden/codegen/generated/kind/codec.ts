@@ -820,7 +820,7 @@ function readPageOfUser(reader: ByteReader): Page<User> {
 function writeLimited(value: Limited, writer: ByteWriter): void {
   if (!isObject(value)) throw mismatch(value, 'an object');
   const count = value.count;
-  if (!writeSigned(writer, count, 2147483647)) throw mismatch(count, 'an integer from -2147483648 to 2147483647', 'count');
+  if (!writeSigned(writer, count, 2147483647)) throw mismatch(count, 'an integer from 1 to 10', 'count');
   if (!(count >= 1 && count <= 10)) throw outOfLimits(count, 'a number from 1 to 10', 'count');
   const list = value.list;
   if (!isList(list)) throw mismatch(list, 'an array', 'list');

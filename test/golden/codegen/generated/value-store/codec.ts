@@ -938,7 +938,7 @@ function writeLimitedParameters(value: LimitedParameters, writer: ByteWriter): v
   if (!writeText(writer, name)) throw mismatch(name, 'a string', 'name');
   if (isLongerThan(name, 20)) throw outOfLimits(name, 'at most 20 characters', 'name');
   const count = value.count;
-  if (!writeSigned(writer, count, 2147483647)) throw mismatch(count, 'an integer from -2147483648 to 2147483647', 'count');
+  if (!writeSigned(writer, count, 2147483647)) throw mismatch(count, 'an integer from 1 to 2147483647', 'count');
   if (!(count >= 1)) throw outOfLimits(count, 'a number of at least 1', 'count');
   const limited = value.limited;
   let present = 0;
@@ -1623,7 +1623,7 @@ function writeLimited(value: Limited, writer: ByteWriter): void {
       writer.writeUint8(0);
     } else {
       writer.writeUint8(1);
-      if (!writeSigned(writer, progress, 2147483647)) throw mismatch(progress, 'an integer from -2147483648 to 2147483647', 'progress');
+      if (!writeSigned(writer, progress, 2147483647)) throw mismatch(progress, 'an integer from 0 to 100', 'progress');
       if (!(progress >= 0 && progress <= 100)) throw outOfLimits(progress, 'a number from 0 to 100', 'progress');
     }
   }
