@@ -10,8 +10,8 @@ const OUTPUT_FLAGS: Record<Format, string> = {
   mp3: '-vn -c:a libmp3lame -f mp3',
   wav: '-vn -ac 1 -ar 4000 -f wav',
 };
-/** Uploads may be only these: a playlist would make ffmpeg read other files. */
-const INPUT_FLAGS = '-format_whitelist mov,matroska,avi,mp3,wav,ogg,flac';
+/** Uploads may be only these, which the page lists: a playlist would make ffmpeg read other files. */
+const INPUT_FLAGS = '-format_whitelist mov,matroska,avi,mpegts,mp3,wav,ogg,flac';
 
 /** Converts the file `in` of a folder to `out`, and yields the share that is done. `READ_RATE=2` slows it to twice the speed of playing. */
 export async function* ffmpeg(
@@ -29,15 +29,19 @@ export async function* ffmpeg(
   closed.catch(() => {});
   let duration = 0;
   let complaint = '';
+  let isReadable = false;
   for await (const line of createInterface(child.stderr)) {
     duration ||= Math.min(toSeconds(/Duration: ([\d:.]+)/.exec(line)?.[1] ?? '0'), seconds ?? Infinity);
     const microseconds = /^out_time_us=(\d+)/.exec(line)?.[1];
     if (microseconds && duration) yield Math.min(1, Number(microseconds) / 1e6 / duration);
+    isReadable ||= line.startsWith('Input #0');
     if (!line.includes('=')) complaint = line.replace(from, 'the upload');
   }
   const [code] = await closed;
-  if (code !== 0)
-    throw new RpcError(code === null ? 'INTERNAL' : 'INVALID_ARGUMENT', `ffmpeg made no ${format}: ${complaint}`);
+  if (code === 0) return;
+  if (code !== null && !isReadable)
+    throw new RpcError('INVALID_ARGUMENT', 'The file is damaged, or its format is not supported.');
+  throw new RpcError(code === null ? 'INTERNAL' : 'INVALID_ARGUMENT', `ffmpeg made no ${format}: ${complaint}`);
 }
 
 function toSeconds(clock: string): number {

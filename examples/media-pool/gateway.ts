@@ -20,7 +20,7 @@ gateway.routes('/api', jobsMethods, {
   upload: true,
   convert: true,
   run: true,
-  result: { download: ({ request }) => ({ fileName: request.name }) },
+  result: { download: ({ request }) => ({ fileName: request.saveAs ?? request.name }) },
 });
 console.log(`listening on ${await gateway.listen(`127.0.0.1:${port}`)}`);
 

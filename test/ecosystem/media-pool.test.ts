@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Browser, chromium, type Page } from 'playwright-core';
@@ -14,6 +14,7 @@ import { needs, shell, TOOLS } from './shell.ts';
 const EXAMPLE = join(REPOSITORY, 'examples/media-pool');
 const RPCNET = `node ${join(REPOSITORY, 'dist/cli/rpcnet.js')}`;
 const FRAMES = 150;
+const UNSUPPORTED = 'Choose another file. The file is damaged, or its format is not supported.';
 
 describe('examples/media-pool', {
   skip: needs('ffmpeg').skip || needs('uvicorn').skip || needs('chromium').skip,
@@ -46,7 +47,7 @@ describe('examples/media-pool', {
   async function download(page: Page): Promise<string> {
     await page.getByText('Download').waitFor({ timeout: 90_000 });
     const [saved] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()]);
-    const path = join(folder, saved.suggestedFilename());
+    const path = join(folder, 'downloads', saved.suggestedFilename());
     await saved.saveAs(path);
     return path;
   }
@@ -87,18 +88,39 @@ describe('examples/media-pool', {
 
   it('has Python draw the sound that ffmpeg extracted', async () => {
     const path = await download(await submit('svg', 'film.mp4'));
-    assert.match(path, /\.svg$/);
+    assert.equal(basename(path), 'film.svg');
     // The sine of ffmpeg has an eighth of the full height.
     assert.equal(readFileSync(path, 'utf8').match(/M\d+ 27v6/g)?.length, 200);
   });
 
-  it('shows what ffmpeg says of a file that is no video', async () => {
+  it('refuses a file that is no video, and lists the formats that it takes', async () => {
     writeFileSync(join(folder, 'text.mp4'), 'no video');
-    await (await submit('mp4', 'text.mp4'))
-      .locator('#file-error')
-      .getByText(/Choose another file. ffmpeg made no mp4: .*Invalid data/)
-      .waitFor();
+    const page = await submit('mp4', 'text.mp4');
+    await page.locator('#file-error').getByText(UNSUPPORTED).waitFor();
+    await page.getByText(/^MP4, .*MPEG-TS/).waitFor();
   });
+
+  it('refuses a video in a format that it does not list', async () => {
+    shell('ffmpeg -i film.mp4 -c copy film.flv', folder);
+    await (await submit('mp4', 'film.flv')).locator('#file-error').getByText(UNSUPPORTED).waitFor();
+  });
+
+  it('shows what ffmpeg says of a video that lacks the sound to extract', async () => {
+    shell('ffmpeg -i film.mp4 -c copy -an silent.mp4', folder);
+    await (await submit('mp3', 'silent.mp4')).locator('#file-error').getByText('ffmpeg made no mp3').waitFor();
+  });
+
+  it('converts an MPEG-TS video, and names the download after it', async () => {
+    shell('ffmpeg -i film.mp4 -c copy -an "Köln & co. #1.ts"', folder);
+    const path = await download(await submit('mp4', 'Köln & co. #1.ts'));
+    assert.deepEqual([basename(path), countFrames(path)], ['Köln & co. #1.mp4', FRAMES]);
+  });
+
+  for (const seconds of ['-1', '1.5', '5000000000'])
+    it(`names the range of 1 to 3600 for a length of ${seconds}`, async () => {
+      const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', seconds));
+      await page.locator('#seconds-error').getByText(`an integer from 1 to 3600, got the number ${seconds}`).waitFor();
+    });
 
   it('shows a wrong length beside its field, and converts only the beginning once the length is corrected', async () => {
     const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', '0'));
@@ -148,6 +170,16 @@ describe('examples/media-pool', {
     assert.equal(countFrames(await download(page)), FRAMES);
   });
 
+  it('asks the user to try again while the gateway is down, and converts once it is back', async () => {
+    programs.get('gateway').kill();
+    await programs.get('gateway').ended;
+    const page = await submit('mp4', 'film.mp4');
+    await page.getByText('The service cannot convert your file at the moment. Try again later.').waitFor();
+    await startGateway();
+    await page.click('#start');
+    assert.equal(countFrames(await download(page)), FRAMES);
+  });
+
   it('delivers every frame when the worker is killed during the job', async () => {
     const page = await submit('mp4', 'film.mp4');
     await waitForConversion(page);
@@ -167,5 +199,5 @@ async function waitForConversion(page) {
 
 function countFrames(path) {
   const entries = '-show_entries stream=nb_read_frames -of csv=p=0';
-  return Number(shell(`ffprobe -v error -count_frames -select_streams v ${entries} ${path}`));
+  return Number(shell(`ffprobe -v error -count_frames -select_streams v ${entries} "${path}"`));
 }

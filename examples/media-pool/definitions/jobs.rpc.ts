@@ -21,6 +21,6 @@ export interface JobsService extends Service<JobError> {
   convert(job: string): Stream<Progress>;
   /** Uploads and converts in one request, for curl. An upload cannot resume. */
   run(output: Output, file: Stream<Uint8Array>): Stream<Progress>;
-  /** @safe */
-  result(name: string): Stream<Uint8Array>;
+  /** Downloads a result. The gateway tells the browser to name the file `saveAs`. @safe */
+  result(name: string, saveAs?: string): Stream<Uint8Array>;
 }

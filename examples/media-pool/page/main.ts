@@ -24,13 +24,18 @@ async function runJob(settings: Settings, file: File, signal: AbortSignal): Prom
       onResume: () => showStatus('reconnecting', 'Reconnecting…'),
     },
   );
-  for await (const step of steps) showStep(step);
+  for await (const step of steps) showStep(step, file);
 }
 
-function showStep(step: Progress): void {
+function showStep(step: Progress, file: File): void {
   if (step.kind === 'started') showStatus('working', `${step.worker} converts`, 0);
   else if (step.kind === 'progress') showStatus('working', undefined, step.done);
-  else showResult(`/api/result?name=${step.name}`);
+  else showResult(`/api/result?${new URLSearchParams({ name: step.name, saveAs: downloadName(file, step.name) })}`);
+}
+
+/** Names a result after its upload: the sound of `talk.mov` is `talk.mp3`. */
+function downloadName(upload: File, result: string): string {
+  return upload.name.replace(/(?<=.)\.\w+$/, '') + result.slice(result.lastIndexOf('.'));
 }
 
 function showFailure(error: unknown): void {
@@ -39,7 +44,11 @@ function showFailure(error: unknown): void {
   else if (error.details) showFieldError('file', `Choose another file. ${error.details.reason}`);
   // A path leads through the request to a field, as in ['settings', 'seconds'].
   else if (error.issues) for (const { path, message } of error.issues) showFieldError(String(path.at(-1)), message);
-  else showStatus('failed', error.message);
+  else if (error.code === 'UNAVAILABLE' || error.code === 'UNKNOWN') {
+    // The message is for developers. Some proxies report a missing gateway with 500: `UNKNOWN`.
+    console.error(error);
+    showStatus('failed', 'The service cannot convert your file at the moment. Try again later.');
+  } else showStatus('failed', error.message);
 }
 
 form.onsubmit = async (event) => {
