@@ -1,22 +1,26 @@
 import { isObject, type JsonObject, type OpenAiError } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
+import { toEvent } from '../responses/server-events.ts';
 import { isFailureStatus } from '../responses/server-failure.ts';
 import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Anthropic's Messages API. */
 export const ANTHROPIC_DIALECT: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages'] },
-  prepare: () => readNonResumable(STREAM_FORMAT),
+  prepare: () => readNonResumable(STREAM_FORMAT, ({ type, stop_reason: reason }) => type === 'message' && !reason),
   errorBody,
 };
 
 const STREAM_FORMAT: StreamFormat = {
   contentType: 'text/event-stream',
-  preambleTypes: ['message_start', 'content_block_start'],
+  // `message_delta` is listed so that a request that is aborted before its first token fails over.
+  preambleTypes: ['message_start', 'content_block_start', 'message_delta'],
   isChunk: ({ type }) => type === 'content_block_delta',
   isLast: ({ type }) => type === 'message_stop',
+  stopReasonIn: ({ type, delta }) => (type === 'message_delta' && isObject(delta) ? delta.stop_reason : undefined),
   failureEvent,
-  errorEvent: (error) => toEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
+  errorEvent: (error) =>
+    toErrorEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
 };
 
 function errorBody({ status, body }: OpenAiError): JsonObject {
@@ -31,7 +35,9 @@ function errorBody({ status, body }: OpenAiError): JsonObject {
  */
 function failureEvent(sent: JsonObject): string | undefined {
   const event = sent.error === undefined ? { type: 'error', error: sent } : sent;
-  return isObject(event.error) && event.error.type !== 'overloaded_error' ? toEvent(withRetryHint(event)) : undefined;
+  return isObject(event.error) && event.error.type !== 'overloaded_error'
+    ? toErrorEvent(withRetryHint(event))
+    : undefined;
 }
 
 /**
@@ -46,8 +52,8 @@ function withRetryHint(event: JsonObject): JsonObject {
   };
 }
 
-function toEvent(event: JsonObject): string {
-  return `event: error\ndata: ${JSON.stringify(event)}\n\n`;
+function toErrorEvent(event: JsonObject): string {
+  return toEvent(JSON.stringify(event), 'error');
 }
 
 const ERROR_TYPES: Readonly<Record<number, string>> = {

@@ -9,6 +9,7 @@ import {
   isFailureStatus,
   isRefusalStatus,
   type ShouldWithholdRefusal,
+  serverAborted,
   serverFailed,
   serverRefused,
   serverReportedError,
@@ -93,6 +94,8 @@ export interface WholeOptions {
    * By default, the client receives every such response.
    */
   readonly skips?: ShouldWithholdRefusal;
+  /** Whether a response with status 200 shows that the server gave up before the answer's end. */
+  readonly isCutOff?: ((response: JsonObject) => boolean) | undefined;
 }
 
 /**
@@ -128,7 +131,7 @@ export class WholeResponse implements ResponseReader {
     this.chunks.push(bytes);
     this.progress += bytes.length;
     if (this.progress > maxBytes)
-      this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
+      this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes: ${SIZE_ADVICE}`);
     else if (this.#summary) this.#summary.add(bytes);
     else if (this.#shouldCheckBody && this.progress > PARSED_WHOLE_BYTES) {
       this.#summary = new JsonSummary();
@@ -161,9 +164,8 @@ export class WholeResponse implements ResponseReader {
     if (this.#options.expects === 'noChoices' && json.choices !== undefined)
       return serverFailed('invalid', 'responded without the stream that was asked for');
     this.tokens = tokensIn(json);
-    return json.error || json.object === 'error'
-      ? failureInEvent(json, this.#joinedChunks(), this.#options.skips)
-      : abortIn(json);
+    if (json.error || json.object === 'error') return failureInEvent(json, this.#joinedChunks(), this.#options.skips);
+    return this.#options.isCutOff?.(json) ? serverAborted() : abortIn(json);
   }
 }
 
@@ -197,9 +199,10 @@ export function tokensIn({
   eval_count: written,
 }: JsonObject): Partial<TokenCounts> {
   if (isObject(usage)) {
-    // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache, so
-    // those are added.
-    const inputTokens = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
+    // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache or
+    // written to it, so those are added.
+    const cacheTokens = Number(usage.cache_read_input_tokens ?? 0) + Number(usage.cache_creation_input_tokens ?? 0);
+    const inputTokens = usage.prompt_tokens ?? Number(usage.input_tokens) + cacheTokens;
     return tokenCountsOf(inputTokens, usage.completion_tokens ?? usage.output_tokens);
   }
   if (read !== undefined) return tokenCountsOf(read, written);
@@ -214,3 +217,4 @@ function tokenCountsOf(input: unknown, output: unknown): Partial<TokenCounts> {
 }
 
 const PARSED_WHOLE_BYTES = 65_536;
+const SIZE_ADVICE = "ask for less at once, or raise the gateway's memory limit or its server.tuning.maxBufferedBytes";

@@ -1,4 +1,5 @@
 import { StringDecoder } from 'node:string_decoder';
+import { escapeLineEnds } from '../../http/event-stream.ts';
 
 /** Splits the bytes of a response into server-sent events, or into lines. */
 export class EventSplitter {
@@ -59,6 +60,11 @@ export function isPing(event: string): boolean {
 /** Whether the event's name is `error`, regardless of its data. */
 export function isErrorEvent(event: string): boolean {
   return /^event: ?error\r?$/mu.test(event);
+}
+
+/** Returns a server-sent event with this JSON text as its data. */
+export function toEvent(json: string, name?: string): string {
+  return `${name === undefined ? '' : `event: ${name}\n`}data: ${escapeLineEnds(json)}\n\n`;
 }
 
 /** A comment in an event stream, which keeps the connection open and which clients ignore. */
