@@ -35,6 +35,23 @@ describe('the headline', () => {
       assert.ok(faults >= 75 && faults <= 90, `${faults} of about 80 faults were counted`);
     });
 
+  it('counts the faults of a createPool client that was cut off for minutes', async () => {
+    const cluster = await new IncidentCluster().start();
+    const { client, call } = cluster.caller({ waitForWorkerMs: 200 });
+    await call();
+    cluster.network.partition(['web'], ['seed', 'well', 'sick']);
+    await cluster.network.advance(5_000);
+    for (let left = 20; left > 0; left--) {
+      await cluster.load(0.1, () => client.run(0, { timeoutMs: 500 }));
+      await cluster.network.advance(7_000);
+    }
+    cluster.network.heal();
+    await cluster.load(20, () => client.run(0));
+    const metrics = [cluster.gateway, ...cluster.workers].map(({ server }) => metricsText(server)).join('');
+    // The first fault may be reported before the client notices that its node is out of reach.
+    assert.match(metrics, /^rpcnet_service_calls_total\{rpc_service="Work",error_type="fault"\} (19|20)$/m);
+  });
+
   it('warns while calls wait for a service without workers', async () => {
     const cluster = await new IncidentCluster().start(30_000);
     const overviews = watch(cluster);
