@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { reportOf } from '../../../src/cluster/admin/admin-report.ts';
+import { headlineOf } from '../../../src/observability/live-page/headline.js';
+import { LiveOverview } from '../../../src/observability/monitoring/live-overview.ts';
 import { serviceRates, servicesBetween } from '../../../src/observability/monitoring/service-rates.ts';
 import { distinct } from '../../support/mesh.ts';
 import { Rooms, RoomsCluster } from '../../support/rooms.ts';
@@ -17,6 +19,17 @@ function refusalsAt(rooms, nodeId) {
   const report = reportOf(server, nodeId, cluster.poolHost.callsMade);
   const [{ refusingWorkers = 0 }] = serviceRates(new Map([[nodeId, servicesBetween(report, report)]]));
   return [Number(metricsText(server).match(/^rpcnet_service_refusing_workers\{.*\} (\d)$/m)[1]), refusingWorkers];
+}
+
+/** Opens a node's dashboard, and returns the state and the text of its first headline. */
+async function headlineAt(rooms, nodeId) {
+  const live = new LiveOverview(rooms.nodes.get(nodeId).cluster.inspector, rooms.network.clock);
+  const overviews = [];
+  const stop = live.watch((overview) => overviews.push(overview));
+  await rooms.network.advance(2_000);
+  stop();
+  const { state, text } = headlineOf(overviews[0]);
+  return `${state}: ${text}`;
 }
 
 /** Starts the workers, and lets them run for so long that they miss each other after a failure. */
@@ -56,6 +69,7 @@ describe('keys move only after they were saved', () => {
     assert.match(reason.message, /a does not release its keys.*onOwnersChange/);
     assert.match(rooms.warnings, /^b .*calls for keys are refused.*peer=a/m);
     assert.deepEqual([refusalsAt(rooms, 'a'), refusalsAt(rooms, 'b')].flat(), [0, 0, 1, 1]);
+    assert.match(await headlineAt(rooms, 'a'), /^failing: .*workers of Rooms refuse their keys/);
     rooms.isStoreDown = false;
     await rooms.network.advance(3_000);
     assert.deepEqual([await rooms.run(rooms.audit()), refusalsAt(rooms, 'b')], [{}, [0, 0]]);
@@ -192,6 +206,7 @@ describe('the smaller side of a partition', () => {
     for (const ms of [50_000, 660_000]) {
       await rooms.network.advance(ms);
       assert.deepEqual([await outcomesAt(rooms, 'c'), await outcomesAt(rooms, 'a')], ['UNAVAILABLE', 'a,b']);
+      assert.match(await headlineAt(rooms, 'c'), /^fail(ed|ing): .*workers of Rooms refuse their keys/);
     }
     rooms.network.heal();
     await rooms.network.advance(90_000);
