@@ -27,6 +27,15 @@ export class LinkedList<T extends Linked<T>> {
     this.last = item;
   }
 
+  /** Adds an item that is in no list, before all others. */
+  unshift(item: T): void {
+    item.list = this;
+    item.next = this.first;
+    if (this.first) this.first.previous = item;
+    else this.last = item;
+    this.first = item;
+  }
+
   /** Removes an item that is in this list. */
   remove(item: T): void {
     const { previous, next } = item;
