@@ -12,6 +12,11 @@ export interface CallContext {
   /** The metadata that the client sent with the request. */
   readonly metadata: Metadata;
   /**
+   * The caller's option `tenant`, which is as trustworthy as the caller. A name above 256 bytes
+   * arrives as its digest.
+   */
+  readonly tenant?: string | undefined;
+  /**
    * Aborts when the client cancels the call, the deadline passes, the connection is lost, or the
    * grace period of a closing server ends. The signal also aborts when the stream of responses
    * fails, or when an interceptor ends the call before the handler does. It is created when it is
@@ -49,8 +54,8 @@ export interface CallContext {
   /**
    * Returns the options for a downstream call that the handler makes on behalf of this call. The
    * downstream call is cancelled when this call's deadline passes or its {@link signal} aborts. It
-   * also inherits this call's priority and trace context (the metadata `traceparent`, `tracestate`
-   * and `baggage`).
+   * also inherits this call's priority, tenant and trace context (the metadata `traceparent`,
+   * `tracestate` and `baggage`).
    *
    * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`
    * replaces the inherited one, and its metadata is added. If this call is a stream without a
