@@ -2,6 +2,7 @@ import type { Clock } from '../base/interfaces/environment.ts';
 import type { Peer } from '../base/interfaces/transport.ts';
 import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import type { CallOptions } from './channel.ts';
+import type { User } from './identity.ts';
 import type { Metadata } from './wire/metadata.ts';
 
 /** What a handler knows about the call it serves. */
@@ -16,6 +17,8 @@ export interface CallContext {
    * arrives as its digest.
    */
   readonly tenant?: string | undefined;
+  /** A copy of the caller's option `user`, which is as trustworthy as the caller. */
+  readonly user?: User | undefined;
   /**
    * Aborts when the client cancels the call, the deadline passes, the connection is lost, or the
    * grace period of a closing server ends. The signal also aborts when the stream of responses
@@ -54,7 +57,7 @@ export interface CallContext {
   /**
    * Returns the options for a downstream call that the handler makes on behalf of this call. The
    * downstream call is cancelled when this call's deadline passes or its {@link signal} aborts. It
-   * also inherits this call's priority, tenant and trace context (the metadata `traceparent`,
+   * also inherits this call's priority, tenant, user and trace context (the metadata `traceparent`,
    * `tracestate` and `baggage`).
    *
    * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`

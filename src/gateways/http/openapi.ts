@@ -3,7 +3,7 @@ import { invalidArgument } from '../../base/errors/expect.ts';
 /** The parts of an OpenAPI document that are read here. */
 interface OpenApiDocument {
   readonly paths: Readonly<Record<string, PathItem>>;
-  readonly components: { readonly schemas: Readonly<Record<string, unknown>> };
+  readonly components: { readonly schemas: Readonly<Record<string, unknown>>; readonly securitySchemes?: object };
 }
 
 type PathItem = Readonly<Partial<Record<'get' | 'post', Operation>>>;
@@ -23,6 +23,7 @@ export interface DescribedRoute {
   readonly maxFileBytes?: number | undefined;
   /** The media type of a download. */
   readonly downloadType?: string | undefined;
+  readonly isPublic?: boolean;
 }
 
 /**
@@ -32,6 +33,7 @@ export interface DescribedRoute {
 export function selectFromDocument(
   document: object,
   routes: Iterable<readonly [path: string, route: DescribedRoute]>,
+  hasLogin = false,
 ): object {
   const { paths, components } = document as OpenApiDocument;
   const pathItemsByMethod = new Map(Object.values(paths).map((item) => [item.post?.operationId, item]));
@@ -54,7 +56,10 @@ export function selectFromDocument(
     }
   };
   addUsedSchemas(selectedPaths);
-  return { ...document, paths: selectedPaths, components: { schemas } };
+  if (!hasLogin) return { ...document, paths: selectedPaths, components: { schemas } };
+  const { securitySchemes = { bearer: { type: 'http', scheme: 'bearer' } } } = components;
+  const security = Object.keys(securitySchemes).map((name) => ({ [name]: [] }));
+  return { security, ...document, paths: selectedPaths, components: { schemas, securitySchemes } };
 }
 
 /**
@@ -62,7 +67,8 @@ export function selectFromDocument(
  * `count` is the route's number among the routes of this method. From the second route on, the
  * number is appended to the `operationId`, which must be unique.
  */
-function pathItemForRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute, count: number): PathItem {
+function pathItemForRoute(item: PathItem, route: DescribedRoute, count: number): PathItem {
+  const { maxFileBytes, downloadType, isPublic } = route;
   const operations = (['get', 'post'] as const).flatMap((verb) => {
     const operation = item[verb];
     if (operation === undefined) return [];
@@ -73,9 +79,8 @@ function pathItemForRoute(item: PathItem, { maxFileBytes, downloadType }: Descri
         413: { ...operation.responses?.default, description: `The file has more than ${maxFileBytes} bytes` },
       }),
     };
-    return [
-      [verb, { ...operation, responses, ...(count > 1 && { operationId: `${operation.operationId}.${count}` }) }],
-    ];
+    const ownId = count > 1 && { operationId: `${operation.operationId}.${count}` };
+    return [[verb, { ...operation, responses, ...ownId, ...(isPublic && { security: [] }) }]];
   });
   return { ...item, ...Object.fromEntries(operations) };
 }
