@@ -1,9 +1,10 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import { explain } from '../../base/errors/explain.ts';
 import { oneAtATime } from '../../base/http/one-at-a-time.ts';
 import { formatAddress, type HostPort, listenWithIpv4Fallback, parseAddress } from '../../base/util/address.ts';
-import { Deferred } from '../../base/util/wait.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
 import { bindError } from '../../transports/checked-options.ts';
@@ -143,14 +144,31 @@ export class AdminPort {
         return reply(response, notReadyReasons.length === 0 ? 200 : 503, notReadyReasons.join('\n') || 'ready');
       }
       case '/metrics':
-        response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
-        response.end(this.#metricsBytes());
-        return;
+        return void this.#respondWithMetrics(response);
       case '/sd':
         return void this.#respondToDiscovery(request, response);
       default:
         return void this.#livePage.respond(request, response);
     }
+  }
+
+  /** A source of the program that fails or hangs is left out, so that the other metrics still arrive. */
+  async #respondWithMetrics(response: ServerResponse): Promise<void> {
+    const { addedMetrics = [], runtime } = this.#server;
+    const texts = addedMetrics.map(async (read) => {
+      try {
+        const text = Promise.resolve(read());
+        if ((await waitFor(text, { clock: runtime.clock, ms: ADDED_METRICS_MS })) !== 'done')
+          throw new Error(`no result within ${ADDED_METRICS_MS} ms`);
+        return `${(await text).trimEnd()}\n`;
+      } catch (thrown) {
+        runtime.logger.warn('a function of addMetrics failed, so its metrics are missing', { error: explain(thrown) });
+        return '';
+      }
+    });
+    const addedText = (await Promise.all(texts)).join('');
+    response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
+    response.end(addedText ? Buffer.concat([this.#metricsBytes(), Buffer.from(addedText)]) : this.#metricsBytes());
   }
 
   /**
@@ -182,6 +200,8 @@ async function listen(address: string, exclusive: boolean): Promise<HttpServer> 
 }
 
 const LARGE_METRICS_BYTES = 131_072;
+/** Half the time for which Prometheus waits by default. */
+const ADDED_METRICS_MS = 5_000;
 
 /**
  * Returns the data source for a server's live page: the server's cluster, or only the server itself

@@ -326,8 +326,52 @@ function addToCount<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 
+/** What the metrics record of an HTTP request. */
+export interface CountedRequest {
+  readonly method: string;
+  readonly isEncrypted: boolean;
+  /** Undefined if the gateway serves nothing at the request's path. */
+  readonly route: string | undefined;
+  /** Undefined if the client left before the response began. */
+  status?: number;
+}
+
+/** Counts the requests of HTTP gateways. No client can add a label value of its own. */
+export class HttpMeter {
+  readonly series: Map<string, { readonly attributes: Record<string, string>; readonly value: Durations }> = new Map();
+
+  /** Records the request when `running` ends. Set the status on the returned object. */
+  begin(running: { onEnd?: () => void }, clock: Clock, request: CountedRequest): CountedRequest {
+    const startedAt = clock.now();
+    running.onEnd = () => this.#record(request, clock.now() - startedAt);
+    return request;
+  }
+
+  #record({ method: sentMethod, isEncrypted, route, status }: CountedRequest, durationMs: number): void {
+    const scheme = isEncrypted ? 'https' : 'http';
+    const method = KNOWN_METHODS.has(sentMethod) ? sentMethod : '_OTHER';
+    const key = `${method} ${scheme} ${status} ${route}`;
+    let series = this.series.get(key);
+    if (series === undefined) {
+      const attributes = {
+        'http.request.method': method,
+        'url.scheme': scheme,
+        ...(route !== undefined && { 'http.route': route }),
+        ...(status !== undefined && { 'http.response.status_code': String(status) }),
+        ...(status !== undefined && status >= 500 && { 'error.type': String(status) }),
+      };
+      series = { attributes, value: new Durations() };
+      this.series.set(key, series);
+    }
+    series.value.record(durationMs);
+  }
+}
+
+const KNOWN_METHODS = new Set(['CONNECT', 'DELETE', 'GET', 'HEAD', 'OPTIONS', 'PATCH', 'POST', 'PUT', 'TRACE']);
+
 /** The metrics that all clients of a process share. */
 export class ClientMeter extends CallMeter {
+  readonly http: HttpMeter = new HttpMeter();
   /** The number of calls that are waiting for a connection or a worker. */
   waitingCalls = 0;
   /** The number of attempts that cluster clients have sent to workers, by reason. */
