@@ -150,7 +150,7 @@ export class WaitingCalls implements EntryHost {
       firstEntry.overtakenCount < (firstEntry.call.maxOvertakes ?? 0) &&
       firstEntry.call.isAffinityTargetFull?.() === true;
     const overtakingEntry = mayWait
-      ? queue.calls.findNext(({ call }) => !call.isAffinityTargetFull?.(), MAX_LOOK_AHEAD_CALLS)
+      ? queue.calls.findOvertaker(firstEntry, ({ call }) => !call.isAffinityTargetFull?.(), MAX_LOOK_AHEAD_CALLS)
       : undefined;
     const entry = overtakingEntry?.tryBegin() ? overtakingEntry : firstEntry;
     queuesToServe.delete(queue);

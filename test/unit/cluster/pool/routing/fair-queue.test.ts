@@ -12,6 +12,24 @@ describe('a fair queue', () => {
     assert.deepEqual(drain(queue), ['x1', 'a1', 'b1', 'c1', 'a2', 'b2', 'a3', 'y1']);
   });
 
+  it('keeps the turn of a tenant whose item was refused, but not of one whose item has run', () => {
+    for (const [wasRefused, expected] of [
+      [true, ['a1', 'b1', 'a2']],
+      [false, ['b1', 'a1', 'a2']],
+    ]) {
+      const queue = queueOf(['a1', 'a2', 'b1'].map((name) => item(name)));
+      queue.take(queue.peek(0));
+      queue.add({ ...item('a1'), isRequeued: true, wasRefused });
+      assert.deepEqual(drain(queue), expected);
+    }
+  });
+
+  it('serves the tenant with the fewest running calls, and then the one with the smallest lead', () => {
+    const using = (name, runningCount, leadMs) => ({ ...item(name), share: { runningCount, leadMs: () => leadMs } });
+    const queue = queueOf([using('a', 2, 0), using('b', 1, 50), item('c'), using('d', 1, 10), using('e', 0, 900)]);
+    assert.deepEqual(drain(queue), ['c', 'e', 'd', 'b', 'a']);
+  });
+
   it('lets an item that is back go before the others of its tenant', () => {
     const queue = new FairQueue();
     for (const name of ['a1', 'a2', 'b1']) queue.add(item(name));
