@@ -5,6 +5,7 @@ import { checkOutcomes } from './address-rules.ts';
 import { canResend, dueAt, isBriefFreeze, mayFail } from './excuses.ts';
 import { AFTERMATH_MS, type Call, type Fault, type History, isSilent, NEVER, type Rule } from './history.ts';
 import { checkAttempts, checkPriority, sharesWorkers } from './routing-rules.ts';
+import { checkShares, checkTenantLimits } from './tenant-rules.ts';
 
 export function checkCall(history: History, call: Call): void {
   const parts = call.broadcasts ? partsOf(call) : [];
@@ -24,6 +25,8 @@ export function checkCall(history: History, call: Call): void {
   checkLostWorker(history, call);
   checkVanishedMachine(history, call);
   checkPriority(history, call);
+  checkShares(history, call);
+  checkTenantLimits(history, call);
 }
 
 /** internals/routing.md: "A broadcast is one call with a `nodeId` for each worker". */

@@ -164,6 +164,8 @@ export interface Call extends PlannedCall {
   openSources: number;
   /** For how long no worker was ready and healthy. */
   withoutWorkerMs: number;
+  /** When its tenant's `maxRunningCalls` may last have held it back. */
+  heldAt?: number;
 }
 
 /** A broadcast at one worker. */
@@ -231,6 +233,10 @@ export type Rule =
   | 'idleSlot'
   | 'notServing'
   | 'priority'
+  | 'fewestRunning'
+  | 'workerTime'
+  | 'tenantRunning'
+  | 'tenantWaiting'
   | 'avoidsSickWorker'
   | 'lacksService'
   | 'address'

@@ -29,6 +29,8 @@ interface NodeFeatures {
   maxCalls: number;
   creditBytes: number;
   maxWaitingCalls: number;
+  /** The limits of {@link LIMITED_TENANT} at every service. */
+  tenantLimits: { readonly maxRunningCalls: number; readonly maxWaitingCalls?: number | undefined };
   returnsNodeStream: boolean;
   /** While a restarted mailer loads, it is ready but has no service yet. */
   registersLate: boolean;
@@ -145,6 +147,9 @@ export function serviceOf({ viaFront, toMailer }: PlannedCall): string {
 export function hasAddress({ ownerOf, nodeId }: PlannedCall): boolean {
   return ownerOf !== undefined || nodeId !== undefined;
 }
+
+/** The only tenant that has limits. It makes no broadcasts. */
+export const LIMITED_TENANT = 'free';
 
 /** The keys of calls with `ownerOf`. */
 export const KEYS: readonly string[] = ['ada', 'bob', 'eve', 'room-7', 'room-8'];

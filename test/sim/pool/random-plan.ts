@@ -2,6 +2,7 @@ import type { Random } from '../../../src/index.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import {
   KEYS,
+  LIMITED_TENANT,
   type Plan,
   type PlannedCall,
   type PlannedFault,
@@ -28,7 +29,7 @@ export function randomPlan(seed: number): Plan {
     fronts: drawNodes(dice, 'front', dice.has('twoHops') ? dice.between(1, 2) : 0),
     callers: drawNodes(dice, 'caller', dice.has('callers') ? dice.between(2, 3) : 1),
   };
-  const { nodes, faults, calls } = drawMesh(scene, drawStory(scene));
+  const { nodes, faults, calls } = drawTenants({ ...scene, dice: new Dice(-seed) }, drawMesh(scene, drawStory(scene)));
   return { seed, network, nodes: [{ name: 'seed2', tier: 'seed' }, ...nodes], faults, calls };
 }
 
@@ -81,6 +82,41 @@ function drawMesh(scene: Scene, story: Story): Story {
     call.kind !== 'all' && !call.viaFront && dice.chance(share) ? drawAddress(dice, call, { workers, mailers }) : call,
   );
   return { nodes, faults: [...story.faults, ...faults].sort((a, b) => a.at - b.at), calls };
+}
+
+/** Gives one tenant limits in some stories, and replaces the calls of others by two backlogs. The faults stay. */
+function drawTenants(scene: Scene, story: Story): Story {
+  const { dice } = scene;
+  const percent = dice.between(1, 100);
+  if (percent <= 12) return drawBacklogs(scene, story);
+  if (percent > 37 || story.calls.length > 100) return story;
+  const drawLimits = () => ({ maxRunningCalls: dice.pick(1, 2, 4), maxWaitingCalls: dice.pick(undefined, 0, 2, 5) });
+  return {
+    ...story,
+    nodes: story.nodes.map((node) => (node.tier === 'caller' ? { ...node, tenantLimits: drawLimits() } : node)),
+    calls: story.calls.map((call) =>
+      call.kind !== 'all' && !call.broadcasts && dice.chance(0.5) ? { ...call, tenant: LIMITED_TENANT } : call,
+    ),
+  };
+}
+
+/** A tenant with long calls and a tenant with short ones wait at one caller, for one slot at each worker. */
+function drawBacklogs({ dice }: Scene, { nodes, faults }: Story): Story {
+  const slots = nodes.filter(({ tier }) => tier === 'worker').length;
+  const common = { kind: dice.pick('unary', 'download'), by: 'c0', at: 0, items: 1, idempotent: true } as const;
+  const calls = [
+    ...times(4 * slots, () => ({ ...common, tenant: 'long', workMs: 3_000 })),
+    ...times(20 * slots, () => ({ ...common, tenant: 'short', workMs: 300 })),
+  ];
+  return {
+    nodes: nodes.map((node) => ({
+      ...node,
+      maxWaitingCalls: undefined,
+      ...(node.tier === 'worker' && { capacity: 1 }),
+    })),
+    faults: faults.filter(({ kind }) => kind !== 'resize'),
+    calls: calls.map((call, id) => ({ ...call, id })),
+  };
 }
 
 function drawMailerFault({ dice, spanMs }: Scene, { name }: PlannedNode): PlannedFault {

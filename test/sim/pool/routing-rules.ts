@@ -50,6 +50,8 @@ export function checkPriority(history: History, call: Call): void {
   const waitedUntil = call.runs[0]?.startedAt ?? call.endedAt;
   if (
     call.kind === 'all' ||
+    // pool.md: a call that `maxRunningCalls` holds back "waits whatever its priority".
+    call.heldAt !== undefined ||
     waitedUntil - call.at < 2 * TRAVEL_MS ||
     history.faultsFor(call, call.at, waitedUntil).some(isSilent)
   )
@@ -75,10 +77,10 @@ export function checkPriority(history: History, call: Call): void {
 }
 
 /** The longest time from a call's turn in the queue to its handler: for a new connection and interceptors. */
-const TRAVEL_MS = 500;
+export const TRAVEL_MS = 500;
 
 /** A worker can be avoided for one method and not for another. */
-function isSameMethod(one: Call, other: Call): boolean {
+export function isSameMethod(one: Call, other: Call): boolean {
   return one.process === other.process && one.kind === other.kind && serviceOf(one) === serviceOf(other);
 }
 

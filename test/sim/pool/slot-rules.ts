@@ -5,6 +5,7 @@ import { dueAt } from './excuses.ts';
 import { type Call, type History, NEVER, type Process, type Run, SAMPLE_MS } from './history.ts';
 import { canFailAtWorker, hasAddress } from './plan.ts';
 import { hasAlwaysServed } from './routing-rules.ts';
+import { mayBeHeld } from './tenant-rules.ts';
 
 /** Called when a handler begins. */
 export function checkSlots(history: History, { process, call }: Run): void {
@@ -44,6 +45,7 @@ export function checkWaiting(history: History): void {
   for (const call of open) {
     const workers = ready.filter((process) => isCandidate(call, process));
     if (workers.length === 0 || (call.viaFront && !hasWorker)) call.withoutWorkerMs += SAMPLE_MS;
+    if (mayBeHeld(call, open)) call.heldAt = history.now;
     if (call.broadcasts) checkBroadcastWaits(history, call, workers);
     else if (call.kind !== 'all') checkFreeWorkers(history, call, workers);
   }
@@ -71,7 +73,7 @@ function checkBroadcastWaits(history: History, call: Call, workers: readonly Pro
 function checkFreeWorkers(history: History, call: Call, workers: readonly Process[]): void {
   const { now } = history;
   const isQueued = call.runs.length === 0 && history.faultsFor(call, call.at, now).length === 0;
-  const waitsSince = isQueued ? call.at : secondWorkerDueAt(history, call);
+  const waitsSince = isQueued ? (call.heldAt ?? call.at) : secondWorkerDueAt(history, call);
   if (waitsSince > now || call.runs.length > 1) return;
   // reference/shutdown.md: "a caller that is closing learns of new workers more slowly".
   const limitMs = call.process.closingAt === NEVER ? 2_500 : 10_000;

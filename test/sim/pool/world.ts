@@ -10,6 +10,7 @@ import { Machine } from './machine.ts';
 import {
   AMPLE_MS,
   type HardKind,
+  LIMITED_TENANT,
   type Plan,
   type PlannedFault,
   type PlannedNode,
@@ -245,7 +246,8 @@ function workersOptions(history: History, process: Process): WorkersOptions {
   if (interceptors.length > 0) interceptors.unshift(watchAttempts(history, process));
   const connection = { tuning: tuningOf(plan), interceptors };
   const prefer = plan.prefers && `planned=${plan.prefers}`;
-  return withoutUndefined({ maxWaitingCalls, hedging, strategy, idleConnectionMs, connection, prefer });
+  const tenantLimits = plan.tenantLimits && ((tenant) => (tenant === LIMITED_TENANT ? plan.tenantLimits : undefined));
+  return withoutUndefined({ maxWaitingCalls, tenantLimits, hedging, strategy, idleConnectionMs, connection, prefer });
 }
 
 function tuningOf({ creditBytes }: PlannedNode) {

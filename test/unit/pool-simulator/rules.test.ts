@@ -130,6 +130,32 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
     for (const id of [1, 2]) history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 1_000 }] });
     judge({ priority: 1, runs: [{ ...run, startedAt: 5_000 }] });
   },
+  fewestRunning({ history, call, run, judge }) {
+    for (const id of [1, 2, 3]) {
+      const runs = [{ ...run, startedAt: id * 1_000, endedAt: 4_000, abortedAt: NEVER }];
+      history.calls.set(id, { ...call, id, tenant: 'a', runs, endedAt: 4_000 });
+    }
+    history.calls.delete(0);
+    judge({ tenant: 'b', runs: [{ ...run, startedAt: 5_000 }], endedAt: 20_000 });
+  },
+  workerTime({ history, call, run, judge }) {
+    for (let id = 1; id <= 9; id++) {
+      const runs = [{ ...run, startedAt: id * 1_000, endedAt: id * 1_000 + 1_000, abortedAt: NEVER }];
+      history.calls.set(id, { ...call, id, tenant: 'a', runs, endedAt: id * 1_000 + 1_000 });
+    }
+    judge({ tenant: 'b', runs: [{ ...run, startedAt: 10_000 }], endedAt: 20_000 });
+  },
+  tenantRunning({ history, call, caller, judge }) {
+    Object.assign(caller, { plan: { ...caller.plan, tenantLimits: { maxRunningCalls: 1 } } });
+    history.calls.set(1, { ...call, id: 1, tenant: 'free' });
+    judge({ tenant: 'free' });
+  },
+  tenantWaiting({ history, call, caller, judge }) {
+    Object.assign(caller, { plan: { ...caller.plan, tenantLimits: { maxRunningCalls: 1, maxWaitingCalls: 1 } } });
+    const waiting = { tenant: 'free', runs: [], endedAt: 5_000 };
+    for (const id of [1, 2]) history.calls.set(id, { ...call, ...waiting, id });
+    judge(waiting);
+  },
   async avoidsSickWorker({ world, history, call, run, worker }) {
     await world.network.run(world.start({ name: 'w1', tier: 'worker' }));
     world.find('w1')!.readyAt = 0;
@@ -240,6 +266,14 @@ describe('the rules of the pool', () => {
       await breach(clean);
       assert.ok(clean.history.violations.has(rule as Rule), `got [${[...clean.history.violations.keys()]}]`);
     });
+
+  it('report a call that is refused although its tenant is below its limit', async () => {
+    const { history, caller, judge } = await cleanRun();
+    Object.assign(caller, { plan: { ...caller.plan, tenantLimits: { maxRunningCalls: 1, maxWaitingCalls: 1 } } });
+    const metadata = { 'rpcnet-tenant-limit': '1' };
+    judge({ tenant: 'free', runs: [], error: new RpcError('RESOURCE_EXHAUSTED', 'maxWaitingCalls', { metadata }) });
+    assert.deepEqual([...history.violations.keys()], ['tenantWaiting']);
+  });
 
   it('report a call that is sent to a worker that is not ready, although the worker refuses it', async () => {
     const { world, history, worker, caller } = await cleanRun();
