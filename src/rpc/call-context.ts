@@ -14,11 +14,12 @@ export interface CallContext {
   readonly metadata: Metadata;
   /**
    * The caller's option `tenant`, which is as trustworthy as the caller. A name above 256 bytes
-   * arrives as its digest.
+   * arrives as its digest. An interceptor may assign this property or {@link user}, but downstream
+   * calls inherit what the caller has sent.
    */
-  readonly tenant?: string | undefined;
+  tenant?: string | undefined;
   /** A copy of the caller's option `user`, which is as trustworthy as the caller. */
-  readonly user?: User | undefined;
+  user?: User | undefined;
   /**
    * Aborts when the client cancels the call, the deadline passes, the connection is lost, or the
    * grace period of a closing server ends. The signal also aborts when the stream of responses
@@ -60,8 +61,8 @@ export interface CallContext {
    * also inherits this call's priority, tenant, user and trace context (the metadata `traceparent`,
    * `tracestate` and `baggage`).
    *
-   * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`
-   * replaces the inherited one, and its metadata is added. If this call is a stream without a
+   * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`,
+   * `tenant` and `user` replace the inherited ones, and its metadata is added. If this call is a stream without a
    * deadline, the downstream call keeps its default timeout.
    *
    * @example

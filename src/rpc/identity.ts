@@ -1,7 +1,11 @@
-// How a call carries the name of its tenant, and its user.
+// Carries the options `tenant` and `user` of a call in its metadata. Both travel as bytes, so an
+// HTTP header that any node forwards as text can never name either.
 import { createHash } from 'node:crypto';
+import { RpcError } from '../base/errors/rpc-error.ts';
 import { ByteReader } from '../base/util/byte-reader.ts';
 import { ByteWriter } from '../base/util/byte-writer.ts';
+import type { CallOptions } from './channel.ts';
+import { type Metadata, type MetadataValue, NO_METADATA } from './wire/metadata.ts';
 import { readAny, writeAny } from './wire/values/any.ts';
 import { toEncodeError } from './wire/values/mismatch.ts';
 
@@ -16,10 +20,63 @@ import { toEncodeError } from './wire/values/mismatch.ts';
 // biome-ignore lint/suspicious/noEmptyInterface: programs add the fields
 export interface User {}
 
-/** The metadata key for the option `user`. Only that option sets it. */
-export const USER_KEY = 'rpcnet-user';
+/**
+ * Returns the metadata with the tenant and user of the options, in place of any that it had. This
+ * runs for every call, so it allocates nothing if there are none.
+ * @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent
+ */
+export function withIdentity(metadata: Metadata, { tenant, user }: CallOptions): Metadata {
+  const hasEntry = metadata !== NO_METADATA && (metadata?.[TENANT_KEY] ?? metadata?.[USER_KEY]) !== undefined;
+  if (tenant === undefined && user === undefined && !hasEntry) return metadata;
+  const { [TENANT_KEY]: _tenant, [USER_KEY]: _user, ...sent }: Record<string, MetadataValue> = metadata ?? NO_METADATA;
+  const name = sentTenant(tenant);
+  if (name !== '') sent[TENANT_KEY] = Buffer.from(name);
+  if (user) sent[USER_KEY] = encodeUser(user);
+  return sent;
+}
 
-/** @throws RpcError `INVALID_ARGUMENT` for a value that cannot be sent, such as a class instance */
+/** Returns the options that pass on the tenant and user of a served call, if it has either. */
+export function receivedIdentity(metadata: Metadata): Pick<CallOptions, 'tenant' | 'user'> | undefined {
+  if (metadata === NO_METADATA) return undefined;
+  const [tenant, user] = [receivedTenant(metadata), receivedUser(metadata)];
+  return tenant || user ? { ...(tenant && { tenant }), ...(user && { user }) } : undefined;
+}
+
+/** Returns the tenant of a served call. */
+export function receivedTenant({ [TENANT_KEY]: bytes }: Metadata): string | undefined {
+  return typeof bytes === 'object' ? Buffer.from(bytes).toString() : undefined;
+}
+
+/** Returns a new copy of a served call's user. @throws RpcError if its bytes are malformed */
+export function receivedUser({ [USER_KEY]: bytes }: Metadata): User | undefined {
+  try {
+    // The bytes are copied, because decoded byte arrays may be views that the program then changes.
+    return typeof bytes === 'object' ? (readAny(new ByteReader(Buffer.from(bytes))) as User) : undefined;
+  } catch (error) {
+    throw new RpcError('INVALID_ARGUMENT', `The user of the call is malformed: ${RpcError.from(error).message}`);
+  }
+}
+
+/**
+ * Returns the name under which handlers know a tenant, or '' for none. A name that metadata cannot
+ * carry is replaced by its digest, so that the call succeeds and tenants stay apart.
+ */
+export function sentTenant(tenant: CallOptions['tenant']): string {
+  const name = String(tenant ?? '');
+  if (Buffer.byteLength(name) <= MAX_TENANT_BYTES && name.isWellFormed()) return name;
+  return `sha256:${createHash('sha256').update(name, 'utf16le').digest('hex')}`;
+}
+
+/** Returns a deep copy of a user. An invalid user is left for the call to refuse. */
+export function copyUser(user: User): User {
+  try {
+    return receivedUser({ [USER_KEY]: encodeUser(user) }) as User;
+  } catch {
+    return user;
+  }
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent, such as a class instance */
 export function encodeUser(user: User): Uint8Array {
   const writer = new ByteWriter(128);
   try {
@@ -30,22 +87,6 @@ export function encodeUser(user: User): Uint8Array {
   return writer.view();
 }
 
-export function decodeUser(bytes: unknown): User | undefined {
-  return typeof bytes === 'object' ? (readAny(new ByteReader(bytes as Uint8Array)) as User) : undefined;
-}
-
-/** The metadata key for the option `tenant`. Only that option sets it. */
-export const TENANT_KEY = 'rpcnet-tenant';
-
-/**
- * Returns the name under which handlers know a tenant. A name that metadata cannot carry is replaced
- * by its digest, so that the call succeeds and tenants stay apart.
- */
-export function sentTenant(tenant: string): string {
-  // A JavaScript program can pass a number, which causes only a warning.
-  const name = String(tenant);
-  if (Buffer.byteLength(name) <= MAX_TENANT_BYTES && name.isWellFormed()) return name;
-  return `sha256:${createHash('sha256').update(name, 'utf16le').digest('hex')}`;
-}
-
+const TENANT_KEY = 'rpcnet-tenant';
+const USER_KEY = 'rpcnet-user';
 const MAX_TENANT_BYTES = 256;

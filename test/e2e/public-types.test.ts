@@ -28,6 +28,21 @@ function errorsOf(code: string) {
   return compile(cwd);
 }
 
+describe('the type of a user', () => {
+  it('is what the program declares, in handlers, call options and logins', () => {
+    const code = `
+      import type { Authenticate, HttpCall } from 'rpcnet/http';
+      declare module 'rpcnet' { interface User { id: string } }
+      true satisfies Same<NonNullable<CallContext['user']>['id'], string>;
+      true satisfies Same<NonNullable<HttpCall<unknown>['user']>['id'], string>;
+      (() => ({ tenant: 7, user: { id: 'ada' } })) satisfies Authenticate;
+      // @ts-expect-error
+      ({ user: { id: 7 } }) satisfies CallOptions;
+    `;
+    assert.ok(!errorsOf(code)?.length, errorsOf(code));
+  });
+});
+
 describe('the types of a defined service', () => {
   it('are those of the schemas: what a sender gives, and what a receiver gets', () => {
     const code = `

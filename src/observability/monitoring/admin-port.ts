@@ -152,23 +152,25 @@ export class AdminPort {
     }
   }
 
-  /** A source of the program that fails or hangs is left out, so that the other metrics still arrive. */
   async #respondWithMetrics(response: ServerResponse): Promise<void> {
-    const { addedMetrics = [], runtime } = this.#server;
-    const texts = addedMetrics.map(async (read) => {
-      try {
-        const text = Promise.resolve(read());
-        if ((await waitFor(text, { clock: runtime.clock, ms: ADDED_METRICS_MS })) !== 'done')
-          throw new Error(`no result within ${ADDED_METRICS_MS} ms`);
-        return `${(await text).trimEnd()}\n`;
-      } catch (thrown) {
-        runtime.logger.warn('a function of addMetrics failed, so its metrics are missing', { error: explain(thrown) });
-        return '';
-      }
-    });
-    const addedText = (await Promise.all(texts)).join('');
+    const addedText = (await Promise.all(this.#server.addedMetrics.map(this.#readAddedMetrics, this))).join('');
     response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
     response.end(addedText ? Buffer.concat([this.#metricsBytes(), Buffer.from(addedText)]) : this.#metricsBytes());
+  }
+
+  /** Returns no text if the function fails or hangs, so that the other metrics still arrive. */
+  async #readAddedMetrics(read: () => string | Promise<string>): Promise<string> {
+    try {
+      const result = Promise.resolve(read());
+      if ((await waitFor(result, { clock: this.#server.runtime.clock, ms: ADDED_METRICS_MS })) !== 'done')
+        throw new Error(`It gave no result within ${ADDED_METRICS_MS} ms`);
+      const text = await result;
+      if (typeof text !== 'string') throw invalidArgument('its result', 'text in the format of Prometheus', text);
+      return `${text.trimEnd()}\n`;
+    } catch (thrown) {
+      this.#server.runtime.logger.warn('a function of addMetrics failed and is left out', { error: explain(thrown) });
+      return '';
+    }
   }
 
   /**

@@ -326,44 +326,40 @@ function addToCount<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 
-/** What the metrics record of an HTTP request. */
-export interface CountedRequest {
+/** The attributes of an HTTP request that are known when it arrives. */
+interface ArrivedRequest {
   readonly method: string;
   readonly isEncrypted: boolean;
   /** Undefined if the gateway serves nothing at the request's path. */
   readonly route: string | undefined;
-  /** Undefined if the client left before the response began. */
-  status?: number;
 }
 
 /** Counts the requests of HTTP gateways. No client can add a label value of its own. */
 export class HttpMeter {
   readonly series: Map<string, { readonly attributes: Record<string, string>; readonly value: Durations }> = new Map();
 
-  /** Records the request when `running` ends. Set the status on the returned object. */
-  begin(running: { onEnd?: () => void }, clock: Clock, request: CountedRequest): CountedRequest {
+  /** Set `status` on the result when the response begins, and call `end` once, when it has ended. */
+  begin(request: ArrivedRequest, clock: Clock): { status: number | undefined; end(): void } {
     const startedAt = clock.now();
-    running.onEnd = () => this.#record(request, clock.now() - startedAt);
-    return request;
+    const end = (): void => this.#record(request, counted.status, clock.now() - startedAt);
+    const counted = { status: undefined, end };
+    return counted;
   }
 
-  #record({ method: sentMethod, isEncrypted, route, status }: CountedRequest, durationMs: number): void {
+  #record({ method: sentMethod, isEncrypted, route }: ArrivedRequest, status: number | undefined, ms: number): void {
     const scheme = isEncrypted ? 'https' : 'http';
     const method = KNOWN_METHODS.has(sentMethod) ? sentMethod : '_OTHER';
-    const key = `${method} ${scheme} ${status} ${route}`;
-    let series = this.series.get(key);
-    if (series === undefined) {
-      const attributes = {
+    const series = entryOf(this.series, `${method} ${scheme} ${status} ${route}`, () => ({
+      attributes: {
         'http.request.method': method,
         'url.scheme': scheme,
         ...(route !== undefined && { 'http.route': route }),
         ...(status !== undefined && { 'http.response.status_code': String(status) }),
         ...(status !== undefined && status >= 500 && { 'error.type': String(status) }),
-      };
-      series = { attributes, value: new Durations() };
-      this.series.set(key, series);
-    }
-    series.value.record(durationMs);
+      },
+      value: new Durations(),
+    }));
+    series.value.record(ms);
   }
 }
 

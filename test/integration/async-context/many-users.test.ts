@@ -385,7 +385,9 @@ for (const entry of ['listener', 'fetch'])
       const witness = new Witness(t);
       const server = await serve(t, witness.service(), witness.serverOptions);
       const client = clientOf(t, server, { interceptors: [witness.interceptor('client')] });
-      const gateway = new HttpGateway(client, { logger: witness.logger, forwardHeaders: ['user', 'traceparent'] });
+      const authenticate = ({ headers }) => witness.see('authenticate', headers.user) && { tenant: headers.user };
+      const forwardHeaders = ['user', 'traceparent'];
+      const gateway = new HttpGateway(client, { logger: witness.logger, forwardHeaders, authenticate });
       const { methods } = witness.define('client');
       const options = ({ request }) => witness.see('route function', request.user) && {};
       const send = await mount(t, gateway.route('/list', methods.list, options).route('/get', methods.get, options));
@@ -397,6 +399,7 @@ for (const entry of ['listener', 'fetch'])
       await witness.reachedByAll('hanging handler');
       await Promise.all([hanging, asOutsider(() => gateway.close({ graceMs: 0 }))]);
       await witness.expect(
+        'authenticate',
         'route function',
         'client: input schema',
         "client: interceptor's abort listener",
@@ -460,6 +463,17 @@ for (const entry of ['listener', 'fetch'])
       await witness.expect('channel', 'download function');
     });
   });
+
+describe('a function of addMetrics', () => {
+  it('runs in the context of the code that added it', async (t) => {
+    const witness = new Witness(t);
+    const server = await serve(t, witness.service(), {});
+    const { address } = await asOutsider(() => server.enableAdmin({ address: '127.0.0.1:0' }));
+    await asEachUser(async (user) => server.addMetrics(() => witness.see('addMetrics', user) && ''));
+    await (await fetch(`http://${address}/metrics`)).text();
+    await witness.expect('addMetrics');
+  });
+});
 
 describe('poolFetch', () => {
   it('logs each request as its own user, after a wait for a model server', async (t) => {

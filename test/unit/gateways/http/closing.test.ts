@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
+import { joinCluster } from '../../../../src/cluster.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../../src/index.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
@@ -64,6 +65,52 @@ for (const target of ['a service of its process', 'a client'] as const) {
     });
   });
 }
+
+describe('a gateway that closes with its node', () => {
+  async function startWithNode(target) {
+    const network = new TestNetwork();
+    const runtime = network.host('gateway');
+    const service = news.implement({
+      slow: ({ ms }) => new Promise((resolve) => runtime.clock.schedule(ms, () => resolve('done'))),
+      async *watch() {},
+      async *many() {},
+    });
+    const node = await network.run(joinCluster({ runtime, listen: 'gateway:1' }));
+    const worker = { seeds: ['gateway:1'], listen: 'worker:1', tags: { role: 'worker' }, services: [service] };
+    await network.run(joinCluster({ ...worker, runtime: network.host('worker') }));
+    const targets = { node, channel: node.workers.channel(), service };
+    const gateway = new HttpGateway(targets[target], { runtime });
+    gateway.route('/slow', news.methods.slow, () => ({ timeoutMs: 0 }));
+    const responses = [35_000, 50_000].map((ms) => gateway.fetch(new Request(`http://gateway/slow?ms=${ms}`)));
+    await network.advance(1_000);
+    const statuses = async () => (await network.run(Promise.all(responses))).map(({ status }) => status);
+    return { network, node, gateway, statuses };
+  }
+
+  for (const target of ['node', 'channel', 'service'])
+    it(`has the node's grace period if its target is a ${target}`, async () => {
+      const { network, node, gateway, statuses } = await startWithNode(target);
+      node.server.onClose(async () => {
+        await undefined;
+        await gateway.close();
+      });
+      assert.equal(await secondsOf(network, node.close({ graceMs: 40_000 })), 40);
+      assert.deepEqual(await statuses(), [200, 503]);
+    });
+
+  it('has that grace period also if the program closes both', async () => {
+    const { network, node, gateway, statuses } = await startWithNode('node');
+    await network.run(Promise.all([node.close({ graceMs: 40_000 }), gateway.close()]));
+    assert.deepEqual(await statuses(), [200, 503]);
+  });
+
+  it('keeps a grace period that the program passes', async () => {
+    const { network, node, gateway, statuses } = await startWithNode('node');
+    node.server.onClose(() => gateway.close({ graceMs: 5_000 }));
+    assert.equal(await secondsOf(network, node.close({ graceMs: 40_000 })), 5);
+    assert.deepEqual(await statuses(), [503, 503]);
+  });
+});
 
 describe('a service in the process of a gateway', () => {
   it('sees context.closing abort, and gets no new calls', async () => {

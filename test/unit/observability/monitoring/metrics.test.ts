@@ -3,6 +3,7 @@ import { describe, it } from 'node:test';
 import { REASONS } from '../../../../src/base/errors/reasons.ts';
 import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { HttpGateway } from '../../../../src/http.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
 import { Server } from '../../../../src/node/server.ts';
 import { METRICS } from '../../../../src/observability/monitoring/metrics.ts';
@@ -145,6 +146,7 @@ async function textOfBusyNode(): Promise<string> {
   socket.send(Buffer.from('nonsense'), node.cluster.node('director')?.gossipAddress ?? '');
   await network.advance(100);
   stop();
+  await new HttpGateway(node, { runtime: node.server.runtime }).fetch(new Request('http://node/'));
   return metricsText(node.server);
 }
 

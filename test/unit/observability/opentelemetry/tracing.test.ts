@@ -34,6 +34,25 @@ beforeEach(() => {
 });
 
 describe('the spans of a call', () => {
+  for (const [tenant, name] of [
+    ['acme', 'acme'],
+    [0, '0'],
+    [undefined, undefined],
+  ])
+    it(`name the tenant ${tenant} on both sides`, async () => {
+      const network = new TestNetwork();
+      const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+      await network.run(server.registerRaw('T.echo', (bytes) => bytes).listen('server:1'));
+      await network.run(
+        new Client('server:1', { runtime: network.host('client') }).callRaw('T.echo', EMPTY, { tenant }),
+      );
+      const spans = exporter.getFinishedSpans().filter((span) => span.name === 'T.echo');
+      assert.deepEqual(
+        spans.map(({ attributes }) => attributes['rpcnet.tenant']),
+        [name, name],
+      );
+    });
+
   for (const [what, request, tree] of [
     ['an answer', 'OK', ['CLIENT T.end OK', '  SERVER T.end OK']],
     ['a mistake of the caller', 'NOT_FOUND', ['CLIENT T.end NOT_FOUND!', '  SERVER T.end NOT_FOUND']],

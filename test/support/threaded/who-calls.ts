@@ -1,0 +1,12 @@
+import { z } from 'zod';
+import { defineService } from '../../../src/index.ts';
+
+export const callers = defineService('Callers', { who: { output: z.unknown() } });
+
+export default callers.implement({
+  /** Returns the tenant and user of the call, and those that an inner call would inherit. */
+  who(context) {
+    const { tenant, user } = context.callOptions();
+    return [context.tenant, context.user, tenant, user];
+  },
+});

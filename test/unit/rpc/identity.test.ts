@@ -1,0 +1,101 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { z } from 'zod';
+import { joinCluster } from '../../../src/cluster.ts';
+import { batched, Client, defineService, intercept, Server } from '../../../src/index.ts';
+import { TestNetwork } from '../../../src/testing.ts';
+
+const method = { input: z.unknown(), output: z.unknown() };
+const callers = defineService('Callers', { who: method, relay: method, batch: method });
+const ada = { id: 'ada', since: new Date(0), roles: ['editor'] };
+
+for (const kind of ['a client', 'a pool', 'an intercepted client'])
+  describe(`the tenant and user of a call through ${kind}`, () => {
+    it('reach the handler and its inner calls', async () => {
+      const { call } = await start(kind);
+      assert.deepEqual(await call('who', { tenant: 'acme', user: ada }), ['acme', ada]);
+      assert.deepEqual(await call('relay', { tenant: 'acme', user: ada }), ['acme', ada]);
+      assert.deepEqual(await call('relay', {}), [undefined, undefined]);
+    });
+
+    it('can be replaced for an inner call', async () => {
+      const { call } = await start(kind);
+      const bob = { id: 'bob' };
+      assert.deepEqual(await call('relay', { tenant: 'acme', user: ada }, { tenant: 0, user: bob }), ['0', bob]);
+    });
+
+    it('stay with each call of a batch', async () => {
+      const { network, client } = await start(kind);
+      const calls = ['a', 'b'].map((id) => client.batch(0, { tenant: id, user: { id } }));
+      assert.deepEqual(await network.run(Promise.all(calls)), [
+        ['a', { id: 'a' }],
+        ['b', { id: 'b' }],
+      ]);
+    });
+
+    it('are what they were when the call was made', async () => {
+      const { network, client } = await start(kind);
+      const options = { tenant: 'acme', user: structuredClone(ada) };
+      const response = client.who(0, options);
+      options.tenant = 'bolt';
+      options.user.roles.push('admin');
+      assert.deepEqual(await network.run(response), ['acme', ada]);
+    });
+
+    it('cannot be set by metadata', async () => {
+      const { call } = await start(kind);
+      for (const value of ['bolt', Buffer.from('bolt')]) {
+        const metadata = { 'rpcnet-tenant': value, 'rpcnet-user': value };
+        assert.deepEqual(await call('who', { metadata }), [undefined, undefined]);
+      }
+    });
+
+    it('may have a tenant of any type and length', async () => {
+      const { call } = await start(kind);
+      const nameOf = async (tenant) => (await call('relay', { tenant }))[0];
+      for (const tenant of [0, 42, 0n, 'Bäckerei 🥨']) assert.equal(await nameOf(tenant), String(tenant));
+      const digests = [await nameOf('a'.repeat(10_000)), await nameOf('a'.repeat(10_001)), await nameOf('\ud83e')];
+      assert.equal(new Set(digests).size, 3);
+      for (const digest of digests) assert.match(digest, /^sha256:/);
+    });
+
+    it('fail the call if the user is not plain data', async () => {
+      const { call } = await start(kind);
+      await assert.rejects(call('who', { user: { save() {} } }), { code: 'INVALID_ARGUMENT', message: /user\.save/ });
+    });
+  });
+
+describe("a server's interceptor", () => {
+  it('may put its own values on the context, which inner calls do not inherit', async () => {
+    const own = (next) => (call) => {
+      if (call.method.name.endsWith('relay'))
+        Object.assign(call.context, { tenant: 'own', user: new Map(), identity: 1 });
+      return next(call);
+    };
+    const { call } = await start('a client', [own]);
+    assert.deepEqual(await call('relay', { tenant: 'acme' }), ['acme', undefined]);
+  });
+});
+
+async function start(kind, interceptors = []) {
+  const network = new TestNetwork();
+  const who = (context) => [context.tenant, context.user];
+  const inner = callers.client(new Client('server:1', { runtime: network.host('server') }));
+  const service = callers.implement({
+    who: (_, context) => who(context),
+    relay: (extra, context) => inner.who(0, context.callOptions(extra)),
+    batch: batched({ maxItems: 2, maxWaitMs: 5 }, (_, contexts) => contexts.map(who)),
+  });
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+  await network.run(server.register(service).listen('server:1'));
+  const runtime = network.host('caller');
+  let channel = new Client('server:1', { runtime });
+  if (kind === 'a pool') {
+    channel = (await network.run(joinCluster({ runtime, listen: 'caller:1' }))).workers.channel();
+    const worker = { seeds: ['caller:1'], tags: { role: 'worker' }, services: [service] };
+    await network.run(joinCluster({ ...worker, runtime: network.host('worker') }));
+  }
+  const waitFirst = (next) => async (call) => next(await call);
+  const client = callers.client(kind === 'an intercepted client' ? intercept(channel, [waitFirst]) : channel);
+  return { network, client, call: (name, options, request = {}) => network.run(client[name](request, options)) };
+}
