@@ -4,7 +4,6 @@ import { createHash } from 'node:crypto';
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { ByteReader } from '../base/util/byte-reader.ts';
 import { ByteWriter } from '../base/util/byte-writer.ts';
-import type { CallOptions } from './channel.ts';
 import { type Metadata, type MetadataValue, NO_METADATA } from './wire/metadata.ts';
 import { readAny, writeAny } from './wire/values/any.ts';
 import { toEncodeError } from './wire/values/mismatch.ts';
@@ -20,12 +19,14 @@ import { toEncodeError } from './wire/values/mismatch.ts';
 // biome-ignore lint/suspicious/noEmptyInterface: programs add the fields
 export interface User {}
 
+type CallIdentity = { readonly tenant?: string | number | bigint; readonly user?: User };
+
 /**
  * Returns the metadata with the tenant and user of the options, in place of any that it had. This
  * runs for every call, so it allocates nothing if there are none.
  * @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent
  */
-export function withIdentity(metadata: Metadata, { tenant, user }: CallOptions): Metadata {
+export function withIdentity(metadata: Metadata, { tenant, user }: CallIdentity): Metadata {
   const hasEntry = metadata !== NO_METADATA && (metadata?.[TENANT_KEY] ?? metadata?.[USER_KEY]) !== undefined;
   if (tenant === undefined && user === undefined && !hasEntry) return metadata;
   const { [TENANT_KEY]: _tenant, [USER_KEY]: _user, ...sent }: Record<string, MetadataValue> = metadata ?? NO_METADATA;
@@ -36,7 +37,7 @@ export function withIdentity(metadata: Metadata, { tenant, user }: CallOptions):
 }
 
 /** Returns the options that pass on the tenant and user of a served call, if it has either. */
-export function receivedIdentity(metadata: Metadata): Pick<CallOptions, 'tenant' | 'user'> | undefined {
+export function receivedIdentity(metadata: Metadata): CallIdentity | undefined {
   if (metadata === NO_METADATA) return undefined;
   const [tenant, user] = [receivedTenant(metadata), receivedUser(metadata)];
   return tenant || user ? { ...(tenant && { tenant }), ...(user && { user }) } : undefined;
@@ -61,7 +62,7 @@ export function receivedUser({ [USER_KEY]: bytes }: Metadata): User | undefined 
  * Returns the name under which handlers know a tenant, or '' for none. A name that metadata cannot
  * carry is replaced by its digest, so that the call succeeds and tenants stay apart.
  */
-export function sentTenant(tenant: CallOptions['tenant']): string {
+export function sentTenant(tenant: CallIdentity['tenant']): string {
   const name = String(tenant ?? '');
   if (Buffer.byteLength(name) <= MAX_TENANT_BYTES && name.isWellFormed()) return name;
   return `sha256:${createHash('sha256').update(name, 'utf16le').digest('hex')}`;

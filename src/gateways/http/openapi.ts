@@ -23,7 +23,6 @@ export interface DescribedRoute {
   readonly maxFileBytes?: number | undefined;
   /** The media type of a download. */
   readonly downloadType?: string | undefined;
-  /** Whether the route needs no login, although its gateway may have one. */
   readonly isPublic?: boolean;
 }
 

@@ -326,7 +326,6 @@ function addToCount<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 
-/** The attributes of an HTTP request that are known when it arrives. */
 interface ArrivedRequest {
   readonly method: string;
   readonly isEncrypted: boolean;

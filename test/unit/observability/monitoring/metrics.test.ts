@@ -145,8 +145,8 @@ async function textOfBusyNode(): Promise<string> {
   const socket = await network.host('stranger').datagrams.bind('stranger:1', () => undefined);
   socket.send(Buffer.from('nonsense'), node.cluster.node('director')?.gossipAddress ?? '');
   await network.advance(100);
+  await new HttpGateway(client, { runtime: node.server.runtime }).fetch(new Request('http://node/'));
   stop();
-  await new HttpGateway(node, { runtime: node.server.runtime }).fetch(new Request('http://node/'));
   return metricsText(node.server);
 }
 
