@@ -6,6 +6,7 @@ import { type Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../../rpc/call-signal.ts';
 import { type CallOptions, SENT_REQUEST } from '../../rpc/channel.ts';
+import type { CallStatus } from '../../rpc/meters/call-meter.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**
@@ -291,6 +292,8 @@ const SWEEP_INTERVAL_MS = 1_000;
 interface StreamCall {
   readonly method: { readonly name: string };
   readonly options: CallOptions;
+  /** Called once, when the reader reaches the end, gets an error or leaves. */
+  readonly onEnd?: ((status: CallStatus) => void) | undefined;
 }
 
 /** A stream that tells {@link OwnCalls} when it begins and ends. */
@@ -298,6 +301,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #itemIterator: AsyncIterator<T>;
   readonly #ownCalls: OwnCalls;
   readonly #call: StreamCall;
+  #onEnd: StreamCall['onEnd'];
   #hasBegun = false;
   #streamRef: StreamRef | undefined;
   #pendingReads = 0;
@@ -310,6 +314,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
     super();
     this.#ownCalls = calls;
     this.#call = call;
+    this.#onEnd = call.onEnd;
     this.#signal = signalOf(call.options);
     this.#itemIterator = open(this);
   }
@@ -342,6 +347,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   }
 
   return(): Promise<IteratorResult<T>> {
+    if (this.#hasBegun) this.#reportEnd('CANCELLED');
     this.#hasBegun = true;
     this.#endStream();
     return this.#itemIterator.return?.() ?? Promise.resolve(DONE);
@@ -376,6 +382,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
     this.#pendingReads--;
     if (!result.done) return result;
+    this.#reportEnd('OK');
     this.#endStream();
     if (!this.#isCancelled) return result;
     this.#isCancelled = false;
@@ -388,9 +395,15 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
 
   readonly #onFailure = (error: unknown): never => {
     this.#pendingReads--;
+    this.#reportEnd(RpcError.from(error).code);
     this.#endStream();
     throw error;
   };
+
+  #reportEnd(status: CallStatus): void {
+    this.#onEnd?.(status);
+    this.#onEnd = undefined;
+  }
 
   #endStream(): void {
     this.#removeAbortListener?.();
