@@ -2,6 +2,7 @@ import type { Clock } from '../base/interfaces/environment.ts';
 import type { Peer } from '../base/interfaces/transport.ts';
 import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import type { CallOptions } from './channel.ts';
+import type { User } from './identity.ts';
 import type { Metadata } from './wire/metadata.ts';
 
 /** What a handler knows about the call it serves. */
@@ -11,6 +12,14 @@ export interface CallContext {
   readonly peer: Peer;
   /** The metadata that the client sent with the request. */
   readonly metadata: Metadata;
+  /**
+   * The caller's option `tenant`, which is as trustworthy as the caller. A name above 256 bytes
+   * arrives as its digest. An interceptor may assign this property or {@link user}, but downstream
+   * calls inherit what the caller has sent.
+   */
+  tenant?: string | undefined;
+  /** A copy of the caller's option `user`, which is as trustworthy as the caller. */
+  user?: User | undefined;
   /**
    * Aborts when the client cancels the call, the deadline passes, the connection is lost, or the
    * grace period of a closing server ends. The signal also aborts when the stream of responses
@@ -49,11 +58,11 @@ export interface CallContext {
   /**
    * Returns the options for a downstream call that the handler makes on behalf of this call. The
    * downstream call is cancelled when this call's deadline passes or its {@link signal} aborts. It
-   * also inherits this call's priority and trace context (the metadata `traceparent`, `tracestate`
-   * and `baggage`).
+   * also inherits this call's priority, tenant, user and trace context (the metadata `traceparent`,
+   * `tracestate` and `baggage`).
    *
-   * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`
-   * replaces the inherited one, and its metadata is added. If this call is a stream without a
+   * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`,
+   * `tenant` and `user` replace the inherited ones, and its metadata is added. If this call is a stream without a
    * deadline, the downstream call keeps its default timeout.
    *
    * @example

@@ -1,9 +1,10 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import { explain } from '../../base/errors/explain.ts';
 import { oneAtATime } from '../../base/http/one-at-a-time.ts';
 import { formatAddress, type HostPort, listenWithIpv4Fallback, parseAddress } from '../../base/util/address.ts';
-import { Deferred } from '../../base/util/wait.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { reportOf } from '../../cluster/admin/admin-report.ts';
 import { CallMeter } from '../../rpc/meters/call-meter.ts';
 import { bindError } from '../../transports/checked-options.ts';
@@ -143,13 +144,32 @@ export class AdminPort {
         return reply(response, notReadyReasons.length === 0 ? 200 : 503, notReadyReasons.join('\n') || 'ready');
       }
       case '/metrics':
-        response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
-        response.end(this.#metricsBytes());
-        return;
+        return void this.#respondWithMetrics(response);
       case '/sd':
         return void this.#respondToDiscovery(request, response);
       default:
         return void this.#livePage.respond(request, response);
+    }
+  }
+
+  async #respondWithMetrics(response: ServerResponse): Promise<void> {
+    const addedText = (await Promise.all(this.#server.addedMetrics.map(this.#readAddedMetrics, this))).join('');
+    response.writeHead(200, { ...RESPONSE_HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
+    response.end(addedText ? Buffer.concat([this.#metricsBytes(), Buffer.from(addedText)]) : this.#metricsBytes());
+  }
+
+  /** Returns no text if the function fails or hangs, so that the other metrics still arrive. */
+  async #readAddedMetrics(read: () => string | Promise<string>): Promise<string> {
+    try {
+      const result = Promise.resolve(read());
+      if ((await waitFor(result, { clock: this.#server.runtime.clock, ms: ADDED_METRICS_MS })) !== 'done')
+        throw new Error(`It gave no result within ${ADDED_METRICS_MS} ms`);
+      const text = await result;
+      if (typeof text !== 'string') throw invalidArgument('its result', 'text in the format of Prometheus', text);
+      return `${text.trimEnd()}\n`;
+    } catch (thrown) {
+      this.#server.runtime.logger.warn('a function of addMetrics failed and is left out', { error: explain(thrown) });
+      return '';
     }
   }
 
@@ -182,6 +202,8 @@ async function listen(address: string, exclusive: boolean): Promise<HttpServer> 
 }
 
 const LARGE_METRICS_BYTES = 131_072;
+/** Half the time for which Prometheus waits by default. */
+const ADDED_METRICS_MS = 5_000;
 
 /**
  * Returns the data source for a server's live page: the server's cluster, or only the server itself

@@ -326,8 +326,47 @@ function addToCount<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 
+interface ArrivedRequest {
+  readonly method: string;
+  readonly isEncrypted: boolean;
+  /** Undefined if the gateway serves nothing at the request's path. */
+  readonly route: string | undefined;
+}
+
+/** Counts the requests of HTTP gateways. No client can add a label value of its own. */
+export class HttpMeter {
+  readonly series: Map<string, { readonly attributes: Record<string, string>; readonly value: Durations }> = new Map();
+
+  /** Set `status` on the result when the response begins, and call `end` once, when it has ended. */
+  begin(request: ArrivedRequest, clock: Clock): { status: number | undefined; end(): void } {
+    const startedAt = clock.now();
+    const end = (): void => this.#record(request, counted.status, clock.now() - startedAt);
+    const counted = { status: undefined, end };
+    return counted;
+  }
+
+  #record({ method: sentMethod, isEncrypted, route }: ArrivedRequest, status: number | undefined, ms: number): void {
+    const scheme = isEncrypted ? 'https' : 'http';
+    const method = KNOWN_METHODS.has(sentMethod) ? sentMethod : '_OTHER';
+    const series = entryOf(this.series, `${method} ${scheme} ${status} ${route}`, () => ({
+      attributes: {
+        'http.request.method': method,
+        'url.scheme': scheme,
+        ...(route !== undefined && { 'http.route': route }),
+        ...(status !== undefined && { 'http.response.status_code': String(status) }),
+        ...(status !== undefined && status >= 500 && { 'error.type': String(status) }),
+      },
+      value: new Durations(),
+    }));
+    series.value.record(ms);
+  }
+}
+
+const KNOWN_METHODS = new Set(['CONNECT', 'DELETE', 'GET', 'HEAD', 'OPTIONS', 'PATCH', 'POST', 'PUT', 'TRACE']);
+
 /** The metrics that all clients of a process share. */
 export class ClientMeter extends CallMeter {
+  readonly http: HttpMeter = new HttpMeter();
   /** The number of calls that are waiting for a connection or a worker. */
   waitingCalls = 0;
   /** The number of attempts that cluster clients have sent to workers, by reason. */

@@ -1,0 +1,93 @@
+// Carries the options `tenant` and `user` of a call in its metadata. Both travel as bytes, so an
+// HTTP header that any node forwards as text can never name either.
+import { createHash } from 'node:crypto';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import { ByteReader } from '../base/util/byte-reader.ts';
+import { ByteWriter } from '../base/util/byte-writer.ts';
+import { type Metadata, type MetadataValue, NO_METADATA } from './wire/metadata.ts';
+import { readAny, writeAny } from './wire/values/any.ts';
+import { toEncodeError } from './wire/values/mismatch.ts';
+
+/**
+ * The user on whose behalf a call is made. A program declares its fields once.
+ *
+ * @example
+ * declare module 'rpcnet' {
+ *   interface User { id: string; roles: string[] }
+ * }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: programs add the fields
+export interface User {}
+
+type CallIdentity = { readonly tenant?: string | number | bigint; readonly user?: User };
+
+/**
+ * Returns the metadata with the tenant and user of the options, in place of any that it had. This
+ * runs for every call, so it allocates nothing if there are none.
+ * @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent
+ */
+export function withIdentity(metadata: Metadata, { tenant, user }: CallIdentity): Metadata {
+  const hasEntry = metadata !== NO_METADATA && (metadata?.[TENANT_KEY] ?? metadata?.[USER_KEY]) !== undefined;
+  if (tenant === undefined && user === undefined && !hasEntry) return metadata;
+  const { [TENANT_KEY]: _tenant, [USER_KEY]: _user, ...sent }: Record<string, MetadataValue> = metadata ?? NO_METADATA;
+  const name = sentTenant(tenant);
+  if (name !== '') sent[TENANT_KEY] = Buffer.from(name);
+  if (user) sent[USER_KEY] = encodeUser(user);
+  return sent;
+}
+
+/** Returns the options that pass on the tenant and user of a served call, if it has either. */
+export function receivedIdentity(metadata: Metadata): CallIdentity | undefined {
+  if (metadata === NO_METADATA) return undefined;
+  const [tenant, user] = [receivedTenant(metadata), receivedUser(metadata)];
+  return tenant || user ? { ...(tenant && { tenant }), ...(user && { user }) } : undefined;
+}
+
+/** Returns the tenant of a served call. */
+export function receivedTenant({ [TENANT_KEY]: bytes }: Metadata): string | undefined {
+  return typeof bytes === 'object' ? Buffer.from(bytes).toString() : undefined;
+}
+
+/** Returns a new copy of a served call's user. @throws RpcError if its bytes are malformed */
+export function receivedUser({ [USER_KEY]: bytes }: Metadata): User | undefined {
+  try {
+    // The bytes are copied, because decoded byte arrays may be views that the program then changes.
+    return typeof bytes === 'object' ? (readAny(new ByteReader(Buffer.from(bytes))) as User) : undefined;
+  } catch (error) {
+    throw new RpcError('INVALID_ARGUMENT', `The user of the call is malformed: ${RpcError.from(error).message}`);
+  }
+}
+
+/**
+ * Returns the name under which handlers know a tenant, or '' for none. A name that metadata cannot
+ * carry is replaced by its digest, so that the call succeeds and tenants stay apart.
+ */
+export function sentTenant(tenant: CallIdentity['tenant']): string {
+  const name = String(tenant ?? '');
+  if (Buffer.byteLength(name) <= MAX_TENANT_BYTES && name.isWellFormed()) return name;
+  return `sha256:${createHash('sha256').update(name, 'utf16le').digest('hex')}`;
+}
+
+/** Returns a deep copy of a user. An invalid user is left for the call to refuse. */
+export function copyUser(user: User): User {
+  try {
+    return receivedUser({ [USER_KEY]: encodeUser(user) }) as User;
+  } catch {
+    return user;
+  }
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent, such as a class instance */
+export function encodeUser(user: User): Uint8Array {
+  const writer = new ByteWriter(128);
+  try {
+    writeAny(writer, user);
+  } catch (error) {
+    throw toEncodeError('a call', 'user', error);
+  }
+  return writer.view();
+}
+
+const TENANT_KEY = 'rpcnet-tenant';
+const USER_KEY = 'rpcnet-user';
+const MAX_TENANT_BYTES = 256;
