@@ -62,8 +62,8 @@ export interface CallContext {
    * `tracestate` and `baggage`).
    *
    * `extra` is merged in: the smaller timeout wins, either signal cancels the call, its `priority`,
-   * `tenant` and `user` replace the inherited ones, and its metadata is added. If this call is a stream without a
-   * deadline, the downstream call keeps its default timeout.
+   * `tenant` and `user` replace the inherited ones, and its metadata is added. If this call is a
+   * stream without a deadline, the downstream call keeps its default timeout.
    *
    * @example
    * const user = await users.find(id, context.callOptions({ timeoutMs: 500 }));

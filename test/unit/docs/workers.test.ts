@@ -28,6 +28,7 @@ describe('the reference of the worker pool', () => {
       defaultTimeoutMs: true,
       waitForWorkerMs: true,
       maxWaitingCalls: true,
+      tenantLimits: true,
       ejectWorkers: true,
       hedging: true,
       idleConnectionMs: true,
