@@ -128,7 +128,7 @@ function valueByteLength(key: string, value: unknown): number {
 function tooLargeError(bytes: number, maxBytes: number): RpcError {
   return new RpcError(
     'RESOURCE_EXHAUSTED',
-    `The metadata has ${bytes} bytes, the limit is ${maxBytes} (maxMetadataBytes). Send large values in the message`,
+    `The metadata has ${bytes} bytes, the limit is ${maxBytes} (maxMetadataBytes). Send large values in the message. A call's tenant and user count too`,
     { retryable: false },
   );
 }

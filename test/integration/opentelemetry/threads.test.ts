@@ -48,6 +48,11 @@ for (const [name, client] of Object.entries(clients)) {
       assert.equal((await service.describe(0, { metadata })).keys.length, 128);
     });
 
+    it('leaves room for the tenant and user that its own call inherits', async () => {
+      const { inherited } = await service.describe(7_100, { tenant: 'acme', user: { id: 'x'.repeat(1_020) } });
+      assert.deepEqual(Object.keys(inherited), ['own']);
+    });
+
     if (isTraced)
       it("runs each step of a stream in the server's span", async () => {
         const spanIds = [];

@@ -59,6 +59,12 @@ for (const kind of ['a client', 'a pool', 'an intercepted client'])
       for (const digest of digests) assert.match(digest, /^sha256:/);
     });
 
+    it('are named if they take the metadata above its limit', async () => {
+      const { call } = await start(kind);
+      const metadata = { large: 'x'.repeat(8_180) };
+      await assert.rejects(call('who', { metadata, tenant: 'acme' }), { message: /tenant and user count too/ });
+    });
+
     it('fail the call if the user is not plain data', async () => {
       const { call } = await start(kind);
       await assert.rejects(call('who', { user: { save() {} } }), { code: 'INVALID_ARGUMENT', message: /user\.save/ });

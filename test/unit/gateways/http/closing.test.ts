@@ -104,6 +104,19 @@ describe('a gateway that closes with its node', () => {
     assert.deepEqual(await statuses(), [200, 503]);
   });
 
+  it('keeps its own grace period in work that has outlived its task', async () => {
+    const { network, node, gateway } = await startWithNode('service');
+    const sleep = (ms) => new Promise((resolve) => network.clock.schedule(ms, resolve));
+    let closed: Promise<void>;
+    node.server.onClose(() => {
+      closed = sleep(2_000).then(() => gateway.close());
+    });
+    node.server.onClose(() => sleep(3_000));
+    void node.close({ graceMs: 1_000 });
+    await network.advance(2_000);
+    assert.equal(await secondsOf(network, closed), 10);
+  });
+
   it('keeps a grace period that the program passes', async () => {
     const { network, node, gateway, statuses } = await startWithNode('node');
     node.server.onClose(() => gateway.close({ graceMs: 5_000 }));
