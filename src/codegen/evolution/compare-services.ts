@@ -2,7 +2,7 @@ import { assertNever } from '../../base/util/assert-never.ts';
 import { compareLayouts, type LayoutDifference, verdictOf } from '../../rpc/wire/type-layout/compare-layouts.ts';
 import type { MethodSchema } from '../../rpc/wire/type-layout/layout.ts';
 import { Fingerprints } from '../emit/fingerprints.ts';
-import { MAX_UNION_MEMBERS } from '../lower/lower-union.ts';
+import { MAX_UNION_MEMBERS } from '../model.ts';
 import { compareEnums } from './enums.ts';
 import { asRequest, createMeasurer, exceededLimit } from './layout-limits.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';

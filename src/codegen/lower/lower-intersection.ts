@@ -1,8 +1,16 @@
 import type { TSIntersectionType, TSType } from 'oxc-parser';
 import { toPascalCase } from '../identifiers.ts';
-import { type Field, type LiteralValue, type ShapeBody, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
+import {
+  type Field,
+  type LiteralValue,
+  MAX_UNION_MEMBERS,
+  type ShapeBody,
+  type TypeModel,
+  unwrapAlias,
+  withoutLimits,
+} from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
-import { bodyOfObjects, MAX_UNION_MEMBERS, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
+import { bodyOfObjects, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
 import type { TypeAt, TypePlace } from './type-place.ts';

@@ -2,6 +2,7 @@ import type { TSType, TSUnionType } from 'oxc-parser';
 import {
   type Field,
   type LiteralValue,
+  MAX_UNION_MEMBERS,
   type Shape,
   type ShapeBody,
   scalar,
@@ -212,9 +213,6 @@ function describeValues(type: TypeModel): readonly string[] {
     return [unwrappedType.scalar === 'json' ? 'json' : SCALAR_TEXTS[unwrappedType.scalar]];
   return [unwrappedType.kind === 'tuple' ? 'list' : unwrappedType.kind === 'record' ? 'shape' : unwrappedType.kind];
 }
-
-/** The maximum number of literals or variants in a union with a compact layout. */
-export const MAX_UNION_MEMBERS = 256;
 
 /**
  * Builds a discriminated union from object types: finds a required field whose literal values

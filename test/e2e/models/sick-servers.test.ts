@@ -36,7 +36,7 @@ const FORMS: Record<
   'sends a 429 or 5xx as an error event': {
     inStream: (response) => response.end(`${data(ownError(503))}data: [DONE]\n\n`),
   },
-  'ends with `finish_reason: "abort"`': {
+  '[aborts the answer](#aborted-answers)': {
     inStream: (response) =>
       response.end(`${data({ choices: [{ delta: {}, finish_reason: 'abort' }] })}data: [DONE]\n\n`),
     instead: (response) =>

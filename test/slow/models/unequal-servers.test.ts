@@ -318,7 +318,7 @@ for (const kind of SERVER_KINDS)
       assert.equal(logged(pool, '--capacity').length, 1);
     });
 
-    it('answer the routes that run no model while they are full, and let keys take turns in the queue', async (t) => {
+    it('answer the routes that run no model while they are full, and serve the key that has had less time first', async (t) => {
       const pool = await start(t, { apiKeys: ['batch', 'chat'] });
       const server = await pool.server('only', { capacity: 1 });
       const as = (key: string) => ({ headers: { 'x-api-key': key } });
@@ -335,7 +335,7 @@ for (const kind of SERVER_KINDS)
       await Promise.all([release(), ...waiting]);
       assert.deepEqual(
         server.requests.slice(6).map(({ json }) => json.user),
-        ['batch', 'chat', 'batch', 'batch'],
+        ['chat', 'batch', 'batch', 'batch'],
       );
     });
 

@@ -125,6 +125,15 @@ export class BodyMemory {
   }
 }
 
+/**
+ * Returns the size limit of a response without a stream. Such a response stays outside the heap and
+ * is not decoded, so it may take more than the limit for requests in a small process.
+ */
+export function maxResponseBytesOf({ memoryLimitBytes = Infinity }: Runtime, maxBufferedBytes: number): number {
+  return Math.max(maxBufferedBytes / 2, Math.floor(Math.min(DEFAULT_MAX_RESPONSE_BYTES, memoryLimitBytes / 4)));
+}
+
+const DEFAULT_MAX_RESPONSE_BYTES = 268_435_456;
 const SMALL_BODY_BYTES = 1024 * 1024;
 /** The estimated memory that a request takes in addition to its body. */
 const REQUEST_OVERHEAD_BYTES = 1_024;

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { JsonBody } from '../../../../src/gateways/models/dialects/json-body.ts';
 import { CHAT_PATH, INFERENCE_ROUTES, OVERRIDABLE_ROUTES } from '../../../../src/gateways/models/dialects/routes.ts';
+import { maxResponseBytesOf } from '../../../../src/gateways/models/gateway/body-memory.ts';
 import { tokensIn } from '../../../../src/gateways/models/responses/response-reader.ts';
 import { outcomeOf } from '../../../../src/gateways/models/responses/server-failure.ts';
 import type { AnyJson } from '../../../support/mock-model-server.ts';
@@ -36,6 +37,12 @@ describe('a response without a stream', () => {
     it(`counts as ${outcome} if it is ${what}`, () => {
       assert.equal(read(path, JSON.stringify(body), { type: 'application/json' }).outcome, outcome);
     });
+
+  it('may take a quarter of a small container, or half of a larger maxBufferedBytes', () => {
+    const limitOf = (container, buffered) =>
+      maxResponseBytesOf({ memoryLimitBytes: container * 2 ** 20 }, buffered * 2 ** 20) / 2 ** 20;
+    assert.deepEqual([limitOf(512, 64), limitOf(Infinity, 64), limitOf(512, 1_024)], [128, 256, 512]);
+  });
 
   it('names the limit to raise if it is too large', () => {
     const { reader } = read(CHAT_PATH, JSON.stringify(chat('stop')), { type: 'application/json', maxBytes: 10 });
