@@ -87,7 +87,9 @@ export async function writeCertificates(options: CertsOptions): Promise<readonly
   return files;
 }
 
-/** Writes certificates that the CA in the folder `ca` signs. Only its certificate goes to `--out`. */
+/**
+ * Writes certificates that the CA in the folder `ca` signs. Only its certificate goes to `--out`.
+ */
 async function writeForProduction(ca: string, options: CertsOptions): Promise<{ files: string[]; notes: string[] }> {
   const { out, days = 365 } = options;
   expectPath('--out', out);

@@ -93,7 +93,9 @@ export class ReplayableRequests {
   }
 }
 
-/** The requests of one attempt. The call closes their source, so an attempt has nothing to release. */
+/**
+ * The requests of one attempt. The call closes their source, so an attempt has nothing to release.
+ */
 class AttemptRequests extends SourcedRequests<unknown> {
   readonly isReplayable = false;
   readonly source = undefined;

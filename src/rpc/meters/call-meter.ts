@@ -337,7 +337,9 @@ interface ArrivedRequest {
 export class HttpMeter {
   readonly series: Map<string, { readonly attributes: Record<string, string>; readonly value: Durations }> = new Map();
 
-  /** Set `status` on the result when the response begins, and call `end` once, when it has ended. */
+  /**
+   * Set `status` on the result when the response begins, and call `end` once, when it has ended.
+   */
   begin(request: ArrivedRequest, clock: Clock): { status: number | undefined; end(): void } {
     const startedAt = clock.now();
     const end = (): void => this.#record(request, counted.status, clock.now() - startedAt);

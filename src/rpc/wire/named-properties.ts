@@ -79,7 +79,9 @@ class JsonPosition {
     this.#tupleLength = Math.max(0, ...this.#arrays.map((one) => Object(one.prefixItems ?? one.items).length ?? 0));
   }
 
-  /** A property stays if any member allows it, unless the value's discriminant rules that one out. */
+  /**
+   * A property stays if any member allows it, unless the value's discriminant rules that one out.
+   */
   prune(value: unknown, onRemoved: OnRemoved): unknown {
     if (Array.isArray(value) && this.#arrays.length > 0)
       return mapItems(value, (item, index) => this.#child(index)?.prune(item, onRemoved));

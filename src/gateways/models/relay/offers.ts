@@ -106,7 +106,9 @@ export function isListedByOllama(model: ListedModel): boolean {
 /** The servers that take `cache_salt` and `request_id`, as they call themselves in `owned_by`. */
 export type ServerKind = 'vllm' | 'sglang';
 
-/** Returns the kind of the server that has listed these models, or undefined for any other server. */
+/**
+ * Returns the kind of the server that has listed these models, or undefined for any other server.
+ */
 export function serverKindOf(models: readonly ListedModel[]): ServerKind | undefined {
   return (['vllm', 'sglang'] as const).find((kind) => models.some(({ details }) => details.owned_by === kind));
 }

@@ -64,5 +64,7 @@ function isFallback(description: Readonly<Record<string, unknown>>): boolean {
 
 const kindOf = (value: unknown): string => Object.prototype.toString.call(value);
 
-/** A recursive schema has an unlimited number of positions, so the cache is emptied at this size. */
+/**
+ * A recursive schema has an unlimited number of positions, so the cache is emptied at this size.
+ */
 const MAX_CACHED_POSITIONS = 10_000;
