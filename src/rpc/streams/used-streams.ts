@@ -7,7 +7,8 @@ import { DONE, isNodeStream } from './iteration.ts';
 /**
  * - `open`: a call is using the stream.
  * - `closed`: that call has ended, so a later call must find an item.
- * - `idle`: that call was waiting for an item, so a later call may also wait, and then find the end.
+ * - `idle`: that call was waiting for an item, so a later call may also wait, and then find the
+ *   end.
  * - `lossy`: an item has gone to the read of an ended call.
  */
 type StreamState = 'open' | 'closed' | 'idle' | 'lossy';

@@ -339,7 +339,8 @@ export class FrameDecoder {
 
   /**
    * Stops the decoder because the application has detached the buffer of a chunk, by transferring a
-   * view that a codec has returned. The rest of the chunk is lost, so the next frame cannot be found.
+   * view that a codec has returned. The rest of the chunk is lost, so the next frame cannot be
+   * found.
    */
   #failDetached(): string {
     this.stop();

@@ -1,3 +1,4 @@
+// Needs its own process: it changes the working directory.
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
@@ -51,9 +52,12 @@ async function assertRefused(args: string, message: RegExp): Promise<void> {
 }
 
 const home = process.cwd();
-beforeEach(() => process.chdir(fs.mkdtempSync(join(tmpdir(), 'rpcnet-ca-'))));
+let folder = '';
+beforeEach(() => {
+  folder = fs.mkdtempSync(join(tmpdir(), 'rpcnet-ca-'));
+  process.chdir(folder);
+});
 afterEach(() => {
-  const folder = process.cwd();
   process.chdir(home);
   fs.rmSync(folder, { recursive: true });
 });

@@ -49,9 +49,9 @@ export class Cors {
 }
 
 /**
- * Returns the origin of another site's page that has sent a request without `Origin`, as it does for
- * an image, a script or a link. A page that hides its address has the origin `null`. In the mode
- * `cors`, only a desktop application can leave `Origin` out.
+ * Returns the origin of another site's page that has sent a request without `Origin`, as it does
+ * for an image, a script or a link. A page that hides its address has the origin `null`. In the
+ * mode `cors`, only a desktop application can leave `Origin` out.
  */
 export function embeddingOrigin(headers: IncomingHttpHeaders): string | undefined {
   const { origin, referer = '', 'sec-fetch-site': site, 'sec-fetch-mode': mode } = headers;
