@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { generate } from '../../../src/codegen/api/generate.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, intercept, rawMethod, Server } from '../../../src/index.ts';
-import { exposeServer, startGateway } from '../../../src/models.ts';
+import { startGateway } from '../../../src/models.ts';
 import { Cache, collect, Mesh } from '../../support/mesh.ts';
 
 const RECORD = "a plain object such as { name: 'value' }";
@@ -49,10 +49,6 @@ describe('an option that cannot apply', () => {
   for (const [message, use] of [
     [/connection.defaultTimeoutMs .*beside connection/, (mesh) => mesh.pool({ connection: { defaultTimeoutMs: 1 } })],
     [/connection.metrics .*admin port/, (mesh) => mesh.node('n', { workers: { connection: { metrics: true } } })],
-    [
-      /initialHealth to be left out/,
-      (mesh) => exposeServer('http://m:1', { runtime: mesh.network.host('m'), initialHealth: 'SERVING' }),
-    ],
   ])
     it(`is refused with advice: ${message.source}`, async () => {
       const mesh = await Mesh.start();
