@@ -127,7 +127,7 @@ export class BodyMemory {
 
 /**
  * Returns the size limit of a response without a stream. Such a response stays outside the heap and
- * is not decoded, so it may take more than the limit for requests in a small process.
+ * is not decoded, so it may take more than the limit for requests in a small process. @internal
  */
 export function maxResponseBytesOf({ memoryLimitBytes = Infinity }: Runtime, maxBufferedBytes: number): number {
   return Math.max(maxBufferedBytes / 2, Math.floor(Math.min(DEFAULT_MAX_RESPONSE_BYTES, memoryLimitBytes / 4)));
