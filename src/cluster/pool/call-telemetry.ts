@@ -101,7 +101,7 @@ export class CallTelemetry {
     // A caller that opens the attempts itself judges their results, and so counts its own outcomes.
     const onEnd = 'open' in call ? undefined : (status: CallStatus) => this.countOutcome(call.method, status);
     const runCounted = (call: TCall): AsyncIterableIterator<T> =>
-      this.#ownCalls.stream((watcher) => run(call, watcher), { method: call.method, options: call.options, onEnd });
+      this.#ownCalls.stream((watcher) => run(call, watcher), call, onEnd);
     const items = this.#tracers.length === 0 ? runCounted(call) : this.#tracedStream(call, runCounted);
     const { runtime } = this.#host;
     const { isCounting, serviceMeters } = this.#host.meters;

@@ -100,8 +100,12 @@ export class OwnCalls {
    * Wraps the iterator that `open` returns, so that the stream is counted while it is being read.
    * That iterator must not start its call before the first read.
    */
-  stream<T>(open: (watcher: CallWatcher) => AsyncIterator<T>, call: StreamCall): AsyncIterableIterator<T> {
-    return new OwnStream(open, this, call);
+  stream<T>(
+    open: (watcher: CallWatcher) => AsyncIterator<T>,
+    call: StreamCall,
+    onEnd?: OnStreamEnd,
+  ): AsyncIterableIterator<T> {
+    return new OwnStream(open, this, { call, onEnd });
   }
 
   /**
@@ -292,8 +296,18 @@ const SWEEP_INTERVAL_MS = 1_000;
 interface StreamCall {
   readonly method: { readonly name: string };
   readonly options: CallOptions;
-  /** Called once, when the reader reaches the end, gets an error or leaves. */
-  readonly onEnd?: ((status: CallStatus) => void) | undefined;
+}
+
+/** Called once, when the reader reaches the end, gets an error or leaves. */
+type OnStreamEnd = (status: CallStatus) => void;
+
+/**
+ * A stream must not keep this object literal, or V8 may allocate it in the old generation
+ * (pretenuring), where it keeps the whole call alive.
+ */
+interface StreamParts {
+  readonly call: StreamCall;
+  readonly onEnd: OnStreamEnd | undefined;
 }
 
 /** A stream that tells {@link OwnCalls} when it begins and ends. */
@@ -301,7 +315,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #itemIterator: AsyncIterator<T>;
   readonly #ownCalls: OwnCalls;
   readonly #call: StreamCall;
-  #onEnd: StreamCall['onEnd'];
+  #onEnd: OnStreamEnd | undefined;
   #hasBegun = false;
   #streamRef: StreamRef | undefined;
   #pendingReads = 0;
@@ -310,11 +324,11 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   readonly #signal: AnySignal | undefined;
   #removeAbortListener: (() => void) | undefined;
 
-  constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, call: StreamCall) {
+  constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, { call, onEnd }: StreamParts) {
     super();
     this.#ownCalls = calls;
     this.#call = call;
-    this.#onEnd = call.onEnd;
+    this.#onEnd = onEnd;
     this.#signal = signalOf(call.options);
     this.#itemIterator = open(this);
   }
