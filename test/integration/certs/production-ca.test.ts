@@ -9,9 +9,8 @@ import { certsCommand } from '../../../src/cli/commands/certs.ts';
 import { readIdentity } from '../../../src/cli/connect.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { createDevelopmentAuthority, loadIdentity } from '../../../src/index.ts';
-import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
-import { tlsTransport } from '../../../src/transports/tls/tls-transport.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
+import { available } from '../../support/transport-by-name.ts';
 import { codeBlocks, readDocument } from '../../unit/docs/markdown.ts';
 import { callOnce, SILENT } from './one-call.ts';
 
@@ -176,11 +175,8 @@ describe('rpcnet certs --ca', () => {
       if (message) return assertRefused('--ca ca --node a', message);
       await certs('--ca ca --node a');
       const identity = await loadIdentity('certs');
-      for (const transport of [quicTransport, tlsTransport])
-        assert.equal(
-          await callOnce({ ...identity, clientAuth: 'require' }, { ...identity, transport: transport() }),
-          'known',
-        );
+      for (const transport of available('quic', 'tls'))
+        assert.equal(await callOnce({ ...identity, clientAuth: 'require' }, { ...identity, transport }), 'known');
     });
 });
 
