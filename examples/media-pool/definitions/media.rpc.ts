@@ -1,18 +1,23 @@
 import type { Service, Stream, uint32 } from 'rpcnet';
 
-export type Format = 'mp4' | 'mp3' | 'wav';
+export type Output = 'mp4' | 'mp3' | 'svg';
 
-export interface Target {
-  format: Format;
-  /** Converts only the beginning of the file. */
+export interface Settings {
+  /** The result is named after this. */
+  name: string;
+  output: Output;
+  /** Converts only the beginning of the file. @min 1 @max 3600 */
   seconds?: uint32;
 }
 
-/** Each run of a conversion begins with `started`, and ends with the bytes of its result. */
-export type Step = { kind: 'started'; worker: string } | { kind: 'progress'; done: number } | { kind: 'bytes'; bytes: Uint8Array };
+/** Redis keeps every step, so the last one holds only the storage key of the result. */
+export type Step = { kind: 'progress'; worker: string; done: number } | { kind: 'finished'; key: string; saveAs: string };
 
-/** What the workers offer. */
-export interface MediaService extends Service {
+/** The upload cannot be converted. */
+export type MediaError = { reason: string };
+
+/** What the workers offer. The gateway runs it as jobs. */
+export interface MediaService extends Service<MediaError> {
   /** @idempotent */
-  convert(target: Target, file: Stream<Uint8Array>): Stream<Step>;
+  convert(settings: Settings, file: Stream<Uint8Array>): Stream<Step>;
 }

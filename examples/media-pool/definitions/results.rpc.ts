@@ -1,0 +1,7 @@
+import type { Service, Stream } from 'rpcnet';
+
+/** What the gateway itself offers, so that a download does not wait for a free worker. */
+export interface ResultsService extends Service {
+  /** Downloads the result of a job. The browser names the file `saveAs`. @safe */
+  download(id: string, saveAs: string): Stream<Uint8Array>;
+}
