@@ -1,130 +1,115 @@
+// The printed example of docs/how-to/jobs.md, with real processes and Redis.
 import assert from 'node:assert/strict';
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdirSync, symlinkSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { generate } from 'rpcnet/codegen';
+import { RunningProgram } from '../e2e/readme-project.ts';
+import { freePorts } from '../support/free-ports.ts';
 import { generatorProject } from '../support/generator-project.ts';
-import { printedFiles, REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
-import { loadTool, needs, shell, TOOLS } from './shell.ts';
+import { filesOf } from '../support/manual-files.ts';
+import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
+import { needs, shell } from './shell.ts';
 
-interface Queue {
-  getCompleted(): Promise<{ readonly returnvalue: string }[]>;
-  close(): Promise<void>;
-}
+const PAGE = 'docs/how-to/jobs.md';
+/** The worker takes 300 ms for a word, so this prompt leaves time to interrupt its job. */
+const PROMPT = Array.from({ length: 20 }, (_, index) => `w${index}`).join(' ');
+const WORDS = `You said: ${PROMPT}`.split(' ');
 
-const KEYS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const RECIPE = printedFiles(readDocument('docs/how-to/bullmq.md'));
-
-/** Prints its address and then each key that it starts. Its calls end once it has read a line. */
-const WORKER = `import { once } from 'node:events';
-import { joinCluster } from 'rpcnet/cluster';
-import { libraryService } from './generated/library/index.js';
-const released = once(process.stdin, 'data');
-const convert = async (key: string) => { console.log(key); await released; return key + '.mp4'; };
-const node = await joinCluster({ listen: '127.0.0.1:0', tags: { role: 'worker' }, services: [libraryService({ convert })] });
-console.log(node.server.address);`;
-
-async function buildProject(): Promise<string> {
-  const cwd = generatorProject({
-    'package.json': '{ "type": "module" }',
-    ...RECIPE,
-    'worker.ts': WORKER,
-  });
-  mkdirSync(join(cwd, 'node_modules'));
-  const links = {
-    rpcnet: REPOSITORY,
-    bullmq: join(TOOLS, 'bullmq'),
-    '@types': join(REPOSITORY, 'node_modules/@types'),
-  };
-  for (const [name, target] of Object.entries(links)) symlinkSync(target, join(cwd, 'node_modules', name));
-  await generate({ cwd, input: 'library.rpc.ts', output: 'generated' });
-  const options = '--strict --skipLibCheck --module nodenext --types node';
-  shell(`node ${REPOSITORY}/node_modules/typescript/bin/tsc ${options} consumer.ts producer.ts worker.ts`, cwd);
-  shell(`node ${REPOSITORY}/${JSON.parse(readDocument('package.json')).bin.rpcnet} certs`, cwd);
-  return cwd;
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as AddressInfo;
-  await once(server.close(), 'close');
-  return port;
-}
-
-/** Redis with all jobs, a worker, and a consumer that is in the middle of four jobs. */
-async function startJobs(t: TestContext, cwd: string) {
-  const port = await freePort();
-  const env = { ...process.env, REDIS_URL: `redis://127.0.0.1:${port}`, LOCK_MS: '2000', SEED: '' };
-  const children: ChildProcess[] = [];
-  let queue: Queue | undefined;
-  t.after(async () => {
-    await queue?.close();
-    for (const child of children) child.kill('SIGKILL');
-  });
-  const start = (program: string, ...args: string[]) => {
-    const child = spawn(program, args, { cwd, env, stdio: ['pipe', 'pipe', 'inherit'] });
-    const lines: string[] = [];
-    createInterface(child.stdout).on('line', (line) => lines.push(line));
-    children.push(child);
-    return { child, lines, exited: once(child, 'exit') };
-  };
-  const until = async (holds: () => boolean | Promise<boolean>): Promise<void> => {
-    while (!(await holds())) await sleep(50, undefined, { signal: t.signal });
-  };
-  const redis = start('redis-server', '--bind', '127.0.0.1', '--port', String(port), '--save', '');
-  const worker = start(process.execPath, 'worker.js');
-  await until(() => redis.lines.some((line) => line.includes('Ready to accept')) && worker.lines.length > 0);
-  env.SEED = worker.lines.shift() ?? '';
-  for (const { exited } of KEYS.map((key) => start(process.execPath, 'producer.js', key)))
-    assert.deepEqual(await exited, [0, null]);
-  const bullmq = loadTool<{ Queue: new (name: string, options: object) => Queue }>('bullmq');
-  queue = new bullmq.Queue('convert', { connection: { url: env.REDIS_URL } });
-  const results = async (): Promise<string[]> =>
-    (await queue.getCompleted()).map(({ returnvalue }) => returnvalue).sort();
-  const first = start(process.execPath, 'consumer.js');
-  await until(() => worker.lines.length === 4);
-  const finish = async (): Promise<void> => {
-    start(process.execPath, 'consumer.js');
-    await until(async () => (await results()).length === KEYS.length);
-    assert.deepEqual(
-      await results(),
-      KEYS.map((key) => `${key}.mp4`),
-    );
-  };
-  return { first, started: worker.lines, release: () => worker.child.stdin.write('\n'), results, finish };
-}
-
-describe('the BullMQ recipe of the manual', needs('redis-server'), () => {
-  let project: Promise<string> | undefined;
-  const start = async (t: TestContext): ReturnType<typeof startJobs> => {
-    project ??= buildProject();
-    return startJobs(t, await project);
-  };
-
-  it('loses no job when the consumer is killed', { timeout: 90_000 }, async (t) => {
-    const { first, started, release, finish } = await start(t);
-    first.child.kill('SIGKILL');
-    await first.exited;
-    release();
-    await finish();
-    assert.equal(started.length, KEYS.length + 4);
+describe('the how-to page for jobs', needs('redis-server'), () => {
+  it('prints every word once, although the worker and the gateway are killed', { timeout: 120_000 }, async (t) => {
+    const { start, startGateway, until } = await startProject(t);
+    const [gateway, worker] = [await startGateway(), start('worker.ts')];
+    const page = start('page.ts');
+    await until(() => page.stdout.includes('w0'));
+    gateway.kill();
+    worker.kill();
+    await gateway.ended;
+    start('worker.ts');
+    await startGateway();
+    assert.equal(await page.ended, 0, page.printed);
+    assert.deepEqual(page.stdout.trim().split('\n'), WORDS);
   });
 
-  it('finishes its jobs at SIGTERM, takes no more, and runs none twice', { timeout: 90_000 }, async (t) => {
-    const { first, started, release, results, finish } = await start(t);
-    first.child.kill('SIGTERM');
-    // Longer than a lock lasts: the closing consumer must keep its jobs.
-    await sleep(3_000);
-    release();
-    assert.deepEqual(await first.exited, [143, null]);
-    assert.equal((await results()).length, 4);
-    await finish();
-    assert.deepEqual(started.sort(), KEYS);
+  it('keeps a waiting job when the gateway and Redis are killed', { timeout: 120_000 }, async (t) => {
+    const { start, startGateway, startRedis, redis, submit, watch } = await startProject(t);
+    const gateway = await startGateway();
+    const { id } = await submit({ 'idempotency-key': 'first' });
+    gateway.kill();
+    redis.kill();
+    await Promise.all([gateway.ended, redis.ended]);
+    await startRedis();
+    await startGateway();
+    start('worker.ts');
+    assert.deepEqual(await watch(id), WORDS);
+    assert.equal((await submit({ 'idempotency-key': 'first' })).id, id);
+  });
+
+  it('finishes a running job before the gateway ends at SIGTERM', { timeout: 120_000 }, async (t) => {
+    const { start, startGateway, until } = await startProject(t);
+    const [gateway, worker] = [await startGateway(), start('worker.ts')];
+    const page = start('page.ts');
+    await until(() => page.stdout.includes('w0'));
+    gateway.terminate();
+    assert.equal(await gateway.ended, 0, gateway.printed);
+    // Without a worker, the page can get the rest only from Redis.
+    worker.kill();
+    await startGateway();
+    assert.equal(await page.ended, 0, page.printed);
+    assert.deepEqual(page.stdout.trim().split('\n'), WORDS);
   });
 });
+
+/** Writes the page's files with free ports and a longer prompt, and starts Redis as the page does. */
+async function startProject(t: TestContext) {
+  const [seed, http, redisPort] = await freePorts(3);
+  const api = `http://127.0.0.1:${http}/api`;
+  const files = [...filesOf(PAGE, { hasContinuations: true })].map(([name, code]) => {
+    const ports = { 4001: seed, 8080: http, 6379: redisPort };
+    const moved = code.replace(/(?<=127\.0\.0\.1:)\d+/g, (port) => ports[port]).replace("'Hi'", `'${PROMPT}'`);
+    return [name, name === 'page.ts' ? moved.replace("'/api'", `'${api}'`) : moved];
+  });
+  const cwd = generatorProject({ 'package.json': '{ "type": "module" }', ...Object.fromEntries(files) });
+  mkdirSync(join(cwd, 'node_modules'));
+  symlinkSync(REPOSITORY, join(cwd, 'node_modules/rpcnet'));
+  await generate({ cwd, input: 'inference.rpc.ts', output: 'generated' });
+  shell(`node ${REPOSITORY}/dist/cli/rpcnet.js certs`, cwd);
+
+  const programs: RunningProgram[] = [];
+  t.after(async () => {
+    for (const program of programs) program.kill();
+    await Promise.all(programs.map(({ ended }) => ended));
+  });
+  const run = (command: string) => programs[programs.push(new RunningProgram(`exec ${command}`, cwd)) - 1];
+  const start = (file: string) => run(`node --import ${import.meta.resolve('tsx')} ${file}`);
+  const until = async (holds: () => unknown): Promise<void> => {
+    while (!(await holds())) await sleep(50, undefined, { signal: t.signal });
+  };
+  const startRedis = async () => {
+    const redis = run(`${/^redis-server .*/m.exec(readDocument(PAGE))[0]} --port ${redisPort}`);
+    await until(() => redis.printed.includes('Ready to accept'));
+    return redis;
+  };
+  const startGateway = async () => {
+    const gateway = start('jobs.ts');
+    await until(() => fetch(api).catch(() => false));
+    return gateway;
+  };
+  const authorization = 'Bearer secret';
+  const submit = async (more: object) => {
+    const headers = { authorization, 'content-type': 'application/json', ...more };
+    const response = await fetch(`${api}/submit`, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify({ prompt: PROMPT }),
+    });
+    assert.equal(response.status, 200);
+    return response.json();
+  };
+  const watch = async (id: string) => {
+    const response = await fetch(`${api}/watch?id=${id}`, { headers: { authorization } });
+    return (await response.text()).match(/(?<="word":")[^"]+/g);
+  };
+  return { redis: await startRedis(), start, startRedis, startGateway, until, submit, watch };
+}
