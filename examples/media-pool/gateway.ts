@@ -23,9 +23,10 @@ setInterval(() => removeOldResults(2 * keepMs).catch(console.error), 60_000).unr
 
 const results = resultsService({
   // The key comes from the job and never from the client, and another tenant's job is NOT_FOUND.
-  async *download(id, _saveAs, { tenant = '', signal }) {
-    const last = await jobs.result(id, { tenant, signal });
-    if (last.kind !== 'finished') throw new RpcError('INTERNAL', `The job ${id} ended without a result`);
+  async *download(id, _saveAs, { tenant = '' }) {
+    const { state } = await jobs.status(id, { tenant });
+    const last = state === 'succeeded' ? await jobs.result(id, { tenant }) : undefined;
+    if (last?.kind !== 'finished') throw new RpcError('NOT_FOUND', `The job has no result: its state is ${state}`);
     yield* readResult(last.key);
   },
 });

@@ -156,7 +156,7 @@ describe('examples/media-pool', {
     assert.ok(await page.evaluate('document.querySelector("progress").value < 1'));
   });
 
-  it('stops ffmpeg with the stop button', async () => {
+  it('stops ffmpeg with the stop button, and has no result to download', async () => {
     const page = await submit('mp4', 'film.mp4');
     await waitForConversion(page);
     const conversions = () => readdirSync(folder).filter((name) => name.startsWith('convert-'));
@@ -166,6 +166,8 @@ describe('examples/media-pool', {
     for (let tries = 0; conversions().length > 0; tries++)
       await sleep(tries < 300 ? 100 : assert.fail('ffmpeg runs on'));
     assert.deepEqual([await page.isEnabled('#start'), await page.isVisible('#download')], [true, false]);
+    const [{ id }] = await (await page.request.get(`${url}/api/list`)).json();
+    assert.equal((await page.request.get(`${url}/api/download?id=${id}&saveAs=film.mp4`)).status(), 404);
   });
 
   it("converts with the README's commands for curl", () => {
