@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict';
+import { cpSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, it } from 'node:test';
+import { REPOSITORY } from '../../unit/docs/markdown.ts';
+import { generated } from './installed.ts';
+import { ACME, collect, follow, LIMITED, startScene, TOGETHER, until } from './scene.ts';
+
+const FROZEN = join(REPOSITORY, 'test/released/jobs-format-1');
+const read = (name: string): string => readFileSync(join(FROZEN, name), 'utf8');
+
+describe('the stored jobs of format 1', TOGETHER, () => {
+  for (const [what, field] of [
+    ['their own definition', ''],
+    ['a compatible definition', 'level?: number '],
+  ])
+    it(`open with ${what}, and the waiting one runs`, LIMITED, async (t) => {
+      const scene = await startScene(t, { redis: [] });
+      // Each character of a value stands for one byte.
+      const commands = JSON.parse(read('redis.json'));
+      await scene.redis.use(async (client) => {
+        for (const [name, ...values] of commands)
+          await client.call(name, ...values.map((value) => Buffer.from(value, 'latin1')));
+      });
+      cpSync(join(FROZEN, 'files'), scene.uploads, { recursive: true });
+      const definition = read('archive.rpc.ts').replace('note?: string }', `note?: string; ${field}}`);
+      const { archiveMethods, archiveService } = await generated('archive', definition);
+      const jobs = scene.jobs(archiveMethods.convert, { prefix: undefined });
+
+      const [waiting, failed, succeeded] = await jobs.list(ACME);
+      assert.deepEqual([waiting, failed, succeeded], JSON.parse(read('list.json')));
+      assert.deepEqual(await collect(jobs.watch(succeeded.id, ACME)), [
+        { page: 1n, text: 'first' },
+        { page: 2n, text: 'Grüße' },
+      ]);
+      const watcher = follow(jobs.watch(failed.id, ACME));
+      assert.deepEqual((await watcher.ended).details, { kind: 'damaged', page: 2n });
+      assert.deepEqual(watcher.items, [{ page: 1n, text: 'first' }]);
+      const file = new Blob(['the waiting file']);
+      assert.deepEqual(await jobs.submit({ title: { name: 'waiting' } }, { ...ACME, key: 'waiting', file }), waiting);
+
+      async function* convert({ name }, file, { tenant, user, metadata }) {
+        yield {
+          page: 1n,
+          text: [name, Buffer.concat(await collect(file)), tenant, user.id, metadata.locale].join(', '),
+        };
+      }
+      await scene.worker({ service: archiveService({ convert }) });
+      assert.deepEqual(await jobs.result(waiting.id, ACME), {
+        page: 1n,
+        text: 'waiting, the waiting file, acme, ada, en',
+      });
+      await until(() => scene.files(), []);
+    });
+});
