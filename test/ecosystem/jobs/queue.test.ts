@@ -102,9 +102,11 @@ describe('the queue of jobs', TOGETHER, () => {
     const jobs = scene.jobs('charge', { runs: false });
     const lastTurn = 2 ** 21 - 1;
     for (const tenant of ['acme', 'globex']) {
-      const { id } = await jobs.submit({ name: 'first' }, { tenant });
-      const key = `${scene.prefix}-jobs:StudioService.charge:queued:"${tenant}"`;
-      assert.equal(await scene.redis.use((client) => client.zadd(key, 'XX', 'CH', lastTurn * 2 ** 32, id)), 1);
+      await jobs.submit({ name: 'first' }, { tenant });
+      const place = [`${scene.prefix}-jobs:StudioService.charge:tenants`, `"${tenant}"`];
+      await scene.redis.use(async (client) =>
+        client.hset(...place, JSON.stringify({ ...JSON.parse(await client.hget(...place)), turn: lastTurn })),
+      );
     }
     async function orderOfRound(): Promise<string> {
       const before = scene.starts().length;
@@ -260,7 +262,7 @@ describe('the queue of jobs', TOGETHER, () => {
     await until(() => sumOf('demand', [scene.node]), 1);
   });
 
-  it('shows its waiting jobs in rpcnet cluster stat', LIMITED, async (t) => {
+  it('shows its waiting jobs in rpcnet cluster stat and on the dashboard', LIMITED, async (t) => {
     const scene = await startScene(t);
     await scene.worker({ capacity: 2 });
     await submitAll(scene.jobs('charge'), tasks('a', 9, { waits: true }));
@@ -271,5 +273,13 @@ describe('the queue of jobs', TOGETHER, () => {
       });
       return /^StudioService +1 +2 of 2 +7 /m.test(stdout) || stdout;
     });
+    const { address } = await scene.node.server.enableAdmin({ address: '127.0.0.1:0' });
+    const { body } = await fetch(`http://${address}/api/stream`, { signal: t.signal });
+    let events = '';
+    for await (const text of body.pipeThrough(new TextDecoderStream())) {
+      events += text;
+      if (events.includes('"waitingCalls":7')) break;
+    }
+    assert.match(events, /"waitingCalls":7/);
   });
 });
