@@ -6,6 +6,7 @@ import './records.test.ts';
 import './queue.test.ts';
 import './http.test.ts';
 import './redis-settings.test.ts';
+import './redis-limits.test.ts';
 import './stored-format.test.ts';
 import './outages.test.ts';
 import './ledger.test.ts';

@@ -182,7 +182,7 @@ export function page(url: string, tenant = 'acme', options = {}) {
 
 /** Waits until `read` returns `expected`. A rejection counts as another value. */
 export async function until(read: () => unknown, expected: unknown = true): Promise<void> {
-  const deadline = performance.now() + Number(process.env.UNTIL_MS ?? 60_000);
+  const deadline = performance.now() + 60_000;
   for (; ; await sleep(25)) {
     const actual = await (async () => read())().catch((error) => error);
     if (isDeepStrictEqual(actual, expected)) return;
