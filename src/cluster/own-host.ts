@@ -7,7 +7,6 @@ import { type Seed, SeedResolver } from './seeds/seed-targets.ts';
 interface OwnHostOptions {
   readonly network: DatagramNetwork;
   readonly runtime: Runtime;
-  /** Whether only IPv4 addresses count. */
   readonly isIpv4: boolean;
 }
 

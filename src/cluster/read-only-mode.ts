@@ -6,7 +6,6 @@ interface ReadOnlyModeOptions {
   readonly server: HostServer;
   readonly swim: Swim;
   readonly joiner: Pick<SeedJoiner, 'expectsOthers'>;
-  /** The option `readOnlyWithoutQuorum`. */
   readonly isEnabled: boolean;
 }
 
@@ -31,7 +30,6 @@ export class ReadOnlyMode {
     this.#options = options;
   }
 
-  /** Records that this node is starting with seeds. */
   recordJoining(): void {
     this.#startupPhase = 'joining';
     this.update();

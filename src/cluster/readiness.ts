@@ -16,7 +16,6 @@ export interface ReadyOptions {
 interface ReadinessOptions {
   readonly clock: Clock;
   readonly hub: Pick<EventHub, 'subscribe'>;
-  /** Returns how many nodes are alive, including this node. */
   readonly countAlive: () => number;
   /** Returns why the latest attempts to join through the seeds failed. */
   readonly seedFailures: () => readonly string[];
@@ -58,7 +57,6 @@ export class Readiness {
     }
   }
 
-  /** Fails all waiting callers. */
   close(error: RpcError): void {
     for (const pendingWait of this.#pendingWaits) pendingWait.reject(error);
   }

@@ -9,7 +9,6 @@ import type { AliasModel, Field, LiteralValue, Scalar, Shape, TypeModel, Written
 export interface TypeNames {
   /** Called for every declared type in the text. */
   declared(declaration: Declaration): void;
-  /** Returns the text of a scalar. */
   scalar(type: Extract<TypeModel, { kind: 'scalar' }>): string;
   /**
    * Returns the text for a type from a method signature. Default: the type is printed from its

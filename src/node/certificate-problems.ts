@@ -78,7 +78,6 @@ function nameProblems(leaf: X509Certificate, serverName = 'localhost'): string[]
   return hasName ? [] : [missingName(serverName)];
 }
 
-/** Whether the signatures of a chain lead from its first certificate to one of the authorities. */
 function leadsTo(authorities: readonly X509Certificate[], chain: readonly X509Certificate[]): boolean {
   const trusted = new Set(authorities);
   // Iterating over a set also visits the certificates that are added meanwhile.

@@ -69,7 +69,6 @@ export class LookupQueue {
   #runningCount = 0;
   #finishedCount = 0;
 
-  /** How many lookups are queued. */
   get length(): number {
     return this.#waitingLookups.length;
   }

@@ -96,7 +96,6 @@ Examples:
  */
 export interface Operator {
   readonly client: Client;
-  /** The options for read-only calls. */
   readonly options: CallOptions;
   /**
    * The options for calls that change the cluster. They identify the caller as the wildcard node

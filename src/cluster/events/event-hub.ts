@@ -303,7 +303,6 @@ class EventWindow {
     for (const event of netEvents(collectedEvents)) this.#options.deliver(event);
   }
 
-  /** Discards the collected events and returns their number. */
   clear(): number {
     const clearedCount = this.#collectedEvents.length;
     this.#flushTimer?.cancel();

@@ -9,7 +9,6 @@ import { hashText } from '../../base/util/hash-text.ts';
 export class WatchSet {
   readonly #watcherHash: number;
   readonly #maxWatchedPeers: number;
-  /** How far each peer follows the watcher on the ring. */
   readonly #distancesByPeer = new Map<string, number>();
   /**
    * The chosen peers, in ascending order of their distance. So the watcher's successors come first,

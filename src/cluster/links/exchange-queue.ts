@@ -134,11 +134,9 @@ export class ExchangeQueue {
 
 interface QueuedExchange {
   readonly to: NodeDestination;
-  /** The key of this exchange in the map of waiting exchanges. */
   readonly queueKey: string;
   /** How many exchanges with the same node have run directly before this exchange. */
   readonly repeats: number;
-  /** How many times in a row the other node has refused the exchange as busy. */
   readonly refusals: number;
   isRequestedAgain: boolean;
 }

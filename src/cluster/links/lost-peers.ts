@@ -6,7 +6,6 @@ import type { NodeInfo } from '../swim/node-info.ts';
 /** The dependencies of {@link LostPeers}. */
 interface LostPeersOptions {
   readonly clock: Clock;
-  /** Looks a node up in the local member list. */
   readonly node: (nodeId: string) => NodeInfo | undefined;
   /** Exchanges membership lists with a node, so that each side can refute false claims about it. */
   readonly exchange: (to: NodeDestination) => void;

@@ -7,7 +7,6 @@
  */
 export interface Echo {
   readonly isReply: boolean;
-  /** The node id of the sender. */
   readonly nodeId: string;
 }
 

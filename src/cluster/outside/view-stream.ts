@@ -11,7 +11,6 @@ import { poolViewMethod, type ViewedNode, type ViewPart, type ViewStatus } from 
 export interface ReceivedView {
   readonly status: ViewStatus;
   readonly nodes: ReadonlyMap<string, ViewedNode>;
-  /** Whether the update has changed `nodes`. */
   readonly hasChanged: boolean;
   /** The loads that came with the update. */
   readonly loads: ReadonlyMap<string, ViewPart['loads'][number]>;

@@ -170,12 +170,10 @@ export class CertificateBook {
     if (!oldestNode.done) this.#fingerprintsByNode.delete(oldestNode.value);
   }
 
-  /** The last few certificates of a node, newest last. */
   of(nodeId: string): readonly string[] {
     return this.#fingerprintsByNode.get(nodeId) ?? [];
   }
 
-  /** Whether a node other than `nodeId` uses the certificate. */
   isShownByOther(fingerprint: string, nodeId: string): boolean {
     if (this.#ownNodeId !== nodeId && this.#ownFingerprint() === fingerprint) return true;
     for (const [otherNodeId, fingerprints] of this.#fingerprintsByNode)

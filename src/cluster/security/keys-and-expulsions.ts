@@ -159,7 +159,6 @@ const KEY_KIND_ABSENT = 0;
 const KEY_KIND_ROTATING = 1;
 const KEY_KIND_CONFIGURED = 2;
 
-/** Flags of an expulsion. */
 const EXPELLED_FLAG = 1;
 const CONFIRMED_FLAG = 2;
 

@@ -83,7 +83,6 @@ export class TrustStore {
    * a copy of that key, even if the keyring claims to have been created after the expulsion.
    */
   #exposedKey: GossipKey | undefined;
-  /** The key of the last rotation that this node began. */
   #ownRotationKey: GossipKey | undefined;
 
   constructor(options: TrustStoreOptions) {
@@ -340,7 +339,6 @@ export class TrustStore {
     );
   }
 
-  /** Returns the list without the unconfirmed expulsions of these nodes. */
   #expulsionsWithout(nodeIds: readonly string[]): readonly Expulsion[] {
     return this.#expulsions.filter(
       ({ nodeId, isExpelled, isConfirmed }) => !isExpelled || isConfirmed || !nodeIds.includes(nodeId),

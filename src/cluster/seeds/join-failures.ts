@@ -42,7 +42,6 @@ export class JoinFailures {
     this.#errorsByLabel.delete(label);
   }
 
-  /** Forgets the errors of all addresses that are not in `labels`. */
   keepOnly(labels: ReadonlySet<string>): void {
     for (const label of this.#errorsByLabel.keys()) if (!labels.has(label)) this.#errorsByLabel.delete(label);
   }

@@ -15,12 +15,10 @@ export class BroadcastQueue {
   #insertionCounter = 0;
   #itemCount = 0;
 
-  /** The number of queued updates. */
   get size(): number {
     return this.#itemCount;
   }
 
-  /** Whether an update about the node with the id `subject` is queued. */
   has(subject: string): boolean {
     return this.#itemsBySubject.has(subject);
   }
@@ -45,7 +43,6 @@ export class BroadcastQueue {
     this.#itemCount += 1;
   }
 
-  /** Removes all queued updates about the node `subject`. */
   forget(subject: string): void {
     const subjectItems = this.#itemsBySubject.get(subject);
     if (subjectItems === undefined) return;

@@ -51,7 +51,6 @@ export class EpochClock {
     this.#lastTickAt = now;
   }
 
-  /** Advances this clock to the monotonic time `now`. */
   tick(now: number): void {
     this.#lastTickAt = now;
   }

@@ -25,7 +25,6 @@ export class HealthScore {
     return this.#healthScore;
   }
 
-  /** The worst possible score. */
   get max(): number {
     return this.#exclusiveScoreLimit - 1;
   }

@@ -28,7 +28,6 @@ export interface Member extends Mutable<HeldTags> {
   load: number;
   /** The load of each service, from the member's latest ping or ack that included these loads. */
   serviceLoads: ServiceLoads | undefined;
-  /** When the member last reported its load. */
   loadAtMs: number | undefined;
   lastContactMs: number | undefined;
   /** When a call or a response last arrived from the member over the reliable transport. */
@@ -190,12 +189,10 @@ export class MemberTable {
     this.#removeFromList(member);
   }
 
-  /** Returns up to `count` distinct active members that `isWanted` accepts, chosen at random. */
   sampleActive(count: number, random: Random, isWanted: (member: Member) => boolean = () => true): Member[] {
     return sampleMembers(this.#activeMembers, { count, random, isWanted });
   }
 
-  /** Returns up to `count` distinct down members that `isWanted` accepts, chosen at random. */
   sampleDown(count: number, random: Random, isWanted: (member: Member) => boolean): Member[] {
     return sampleMembers(this.#downMembers, { count, random, isWanted });
   }

@@ -40,7 +40,6 @@ export class ProbeList {
     if (this.#roundNodeIds.length > 2 * this.#table.size + MAX_STALE_ENTRIES) this.#beginRound();
   }
 
-  /** Returns the next active member to probe, or undefined if there is none. */
   next(): Member | undefined {
     if (this.#table.active.length === 0) return undefined;
     const member = this.#nextInRound();

@@ -61,7 +61,6 @@ export class TagExchange {
     if (missingTags.sourceIds.length > MAX_TAG_SOURCES) missingTags.sourceIds.splice(1, 1);
   }
 
-  /** Handles the `tags` timer by starting the fetches that are due. */
   tick(now: number): void {
     this.#timerAtMs = Number.POSITIVE_INFINITY;
     this.fetchDue(now);
@@ -281,7 +280,6 @@ interface MissingTags {
   readonly sourceIds: string[];
   attempts: number;
   dueMs: number;
-  /** True while a request for these tags is in flight. */
   isRequested: boolean;
 }
 
@@ -296,7 +294,6 @@ const BATCH_DELAY_MS = 10;
 const MAX_TAG_SOURCES = 4;
 /** The maximum number of concurrent fetches. Each one goes to a different node. */
 const MAX_PENDING_FETCHES = 4;
-/** The maximum total size of the tags in one reply. */
 const MAX_BATCH_BYTES = 256 * 1024;
 const FETCH_TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;

@@ -238,5 +238,4 @@ export const MAX_ENCODED_TAG_BYTES: number = MAX_TAG_BYTES + 3;
  */
 export const HASH_BYTES = 16;
 
-/** The type number of the announcement extension that carries a {@link TagsReference}. */
 const TAGS_REFERENCE_TYPE = 1;

@@ -211,7 +211,6 @@ interface FolderListener {
    * it is not known which entry changed.
    */
   onChange(path: string | undefined): void;
-  /** Called when a folder cannot be watched. */
   onError(error: RpcError): void;
 }
 

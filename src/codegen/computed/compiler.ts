@@ -66,7 +66,6 @@ export interface Checker {
 /** A type of the TypeScript compiler. */
 export interface CompilerType {
   readonly flags: number;
-  /** The value of a literal type. */
   readonly value?: unknown;
   /** The fixed strings between the placeholders of a template literal type. */
   readonly texts?: readonly string[];
@@ -86,9 +85,7 @@ export interface CompilerSymbol {
 export interface CompilerNode {
   readonly pos: number;
   readonly end: number;
-  /** The name of a declaration. */
   readonly name?: CompilerNode | undefined;
-  /** The type annotation of a declaration. */
   readonly type?: CompilerNode | undefined;
   getStart(): number;
   getSourceFile(): { readonly fileName: string };

@@ -17,7 +17,6 @@ export interface DeclaredProperty {
    * body, whose local names the generator cannot resolve.
    */
   readonly annotation: TSType | undefined;
-  /** The text of `annotation`. */
   readonly text: string;
   readonly doc: readonly string[];
   readonly limits: readonly DocTag[];

@@ -197,7 +197,6 @@ function flattenType(type: TypeModel): readonly TypeModel[] {
   return [type, ...(members ?? partsOf(type)).flatMap(flattenType)];
 }
 
-/** Whether a limit could apply to a type. */
 function limitAppliesTo(limit: string, type: TypeModel): boolean {
   const kind = type.kind === 'scalar' ? type.scalar : type.kind;
   if (limit === '@pattern') return kind === 'string';

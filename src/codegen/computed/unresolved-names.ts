@@ -17,7 +17,6 @@ export class UnresolvedNames {
   readonly #compiler: Compiler;
   readonly #compilers: Compilers;
   readonly #errorsByFile = new Map<DefinitionFile, readonly CompilerError[]>();
-  /** Caches whether each import resolves, by its local name and file. */
   readonly #isResolvedByImport = new Map<string, boolean>();
   readonly #checkedSummaries = new Set<SourceSummary>();
 

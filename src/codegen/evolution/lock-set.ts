@@ -31,7 +31,6 @@ interface LockFile {
  * when it moves to another definition file.
  */
 export class LockSet {
-  /** The parsed lock files, by the path of their definition. */
   readonly #lockFiles = new Map<string, LockFile>();
   readonly #diagnostics: Diagnostics;
 

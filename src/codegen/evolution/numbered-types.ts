@@ -17,7 +17,6 @@ export class NumberedTypes {
     return this.#numbersByName.size === 0;
   }
 
-  /** Returns a layout in which references to named types are replaced with numbers. */
   type(type: LayoutType): LayoutType {
     return renameReferences(type, (name) => String(this.#typeNumberOf(name)));
   }

@@ -48,7 +48,6 @@ export class Place {
     return COLLECTION_KINDS.has(kind) ? this.#childPlace(`[${index}]`) : this;
   }
 
-  /** Returns the place of the member of a `choice` union that has this kind. */
   member(kind: string): Place {
     return this.#childPlace(`|${kind}`);
   }

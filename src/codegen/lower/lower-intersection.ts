@@ -68,7 +68,6 @@ function intersect(lowering: Lowering, [left, right]: Pair<TypeModel>, at: TypeA
   return members.length === 0 ? undefined : unionOf(lowering, members, at);
 }
 
-/** Intersects two types, neither of which is a union. */
 function intersectMembers(lowering: Lowering, pair: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (pair.includes(UNDEFINED_TYPE))
     return pair.every((type) => type === UNDEFINED_TYPE || isJson(type)) ? UNDEFINED_TYPE : undefined;

@@ -28,7 +28,6 @@ interface Instantiation {
 /** Lowers declared types: each once, and a generic one once for each list of type arguments. */
 export class NamedTypes {
   readonly #lowering: Lowering;
-  /** The instantiations of each declaration, by the key of their type arguments. */
   readonly #instances = new Map<Declaration, Map<string, Instantiation>>();
   /** The shapes of recursive aliases that are still being lowered. */
   readonly #unfinishedShapes = new Set<Shape>();
@@ -66,7 +65,6 @@ export class NamedTypes {
     return typeOfInstance(instance);
   }
 
-  /** Returns the type of a constant, or of the object with the members of an enum. */
   typeOfValue(value: Constant | Declaration, at: TypeAt): TypeModel | undefined {
     this.#lowering.requireUntypedCodec();
     const { node, scope } = value;

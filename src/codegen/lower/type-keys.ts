@@ -47,7 +47,6 @@ export class TypeKeys {
     return partCount;
   }
 
-  /** The depth of the deepest of several types. */
   deepest(types: readonly TypeModel[]): number {
     return Math.max(0, ...types.map((type) => this.depthOf(type)));
   }

@@ -20,7 +20,6 @@ export interface ScrapeTarget {
 export class ScrapeTargets {
   readonly #server: MonitoredServer;
   readonly #localAdminAddress: HostPort;
-  /** The nodes of the cluster as of the last refresh, by node id. */
   #knownNodes = new Map<string, KnownNode>();
   #pendingQueries: Promise<unknown> | undefined;
 
@@ -152,7 +151,6 @@ interface KnownNode {
   node: NodeInfo;
   /** The address of the node's admin port. Empty if the node has none, and undefined if unknown. */
   adminAddress?: string | undefined;
-  /** The last time at which the node was known to be active. */
   lastActiveAt: number;
   nextQueryAt: number;
   readonly firstSeenAt: number;

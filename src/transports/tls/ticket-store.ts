@@ -24,7 +24,6 @@ export interface TicketScope {
 export class TicketStore {
   readonly #tickets = new Map<string, KeptTicket>();
 
-  /** Returns the cache key for the tickets of a scope. */
   cacheKey({ address, serverName, alpn, identity }: TicketScope): string {
     return JSON.stringify([address, serverName, alpn, identityKey(identity)]);
   }

@@ -28,7 +28,6 @@ export function serveWatchConnection(socket: TLSSocket): void {
 
 /** The watch connections that one transport opens. */
 export class WatchConnections {
-  /** The timers of the connections that have not been opened yet. */
   readonly #timers = new Set<NodeJS.Timeout>();
   readonly #sockets = new Set<TLSSocket>();
 

@@ -83,7 +83,6 @@ class UdpSocket implements DatagramSocket {
   readonly #socket: Socket;
   readonly #hostLookups: HostLookups;
   readonly #targetCache = new Map<string, Target | undefined>();
-  /** How many datagrams wait for a lookup. */
   #datagramsAwaitingLookup = 0;
   #closePromise: Promise<void> | undefined;
 

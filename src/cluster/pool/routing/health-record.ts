@@ -58,7 +58,6 @@ export class HealthRecord {
    * worker will be trusted again. A new ejection cancels that. Infinity if no such time is set.
    */
   trustedAt: number = Number.POSITIVE_INFINITY;
-  /** When the failure share was last updated. */
   recordedAt = 0;
   /** How many more calls must go to other workers before a prolonged ejection ends. */
   #callsToMiss = 0;

@@ -68,7 +68,6 @@ function pairsFilter(pairs: TagPair[]): TagFilter {
 /** The description of a filter that has no tags, and therefore matches every worker. */
 export const EMPTY_FILTER_DESCRIPTION = 'any tags';
 
-/** Creates the error for an invalid filter string from the reason why it is invalid. */
 type FilterErrorFactory = (reason: string) => RpcError;
 
 function parsePairs(text: string, filterError: FilterErrorFactory): TagPair[] {

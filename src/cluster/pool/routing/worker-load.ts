@@ -42,7 +42,6 @@ export class WorkerLoad {
    * subtraction avoids counting the call twice.
    */
   unexplained = 0;
-  /** The number of calls from other clients in the last report. */
   #otherClientsCalls = 0;
   /** The highest value of `own` since the last report. */
   #peakOwn = 0;
