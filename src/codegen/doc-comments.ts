@@ -1,4 +1,5 @@
 import type { Comment } from 'oxc-parser';
+import { partitionPoint } from '../base/util/lists.ts';
 import type { Declaration, DefinitionFile, Spanned } from './definition-files.ts';
 
 /** The content of a doc comment, without its delimiters and leading asterisks. */
@@ -75,13 +76,7 @@ function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: 
  * declaration file can have tens of thousands of comments.
  */
 function countUpTo(comments: readonly Comment[], offset: number): number {
-  let [lowIndex, highIndex] = [0, comments.length];
-  while (lowIndex < highIndex) {
-    const middleIndex = (lowIndex + highIndex) >>> 1;
-    if ((comments[middleIndex] as Comment).end <= offset) lowIndex = middleIndex + 1;
-    else highIndex = middleIndex;
-  }
-  return lowIndex;
+  return partitionPoint(comments, ({ end }) => end <= offset);
 }
 
 /**

@@ -74,9 +74,6 @@ export function recursiveShapes(shapes: readonly Shape[]): ReadonlySet<Shape> {
   return shapesInCycles;
 }
 
-/**
- * Returns the shapes whose generated functions are called by the generated functions of `shape`.
- */
 function partsOfShape(shape: Shape): ReadonlySet<Shape> {
   return new Set(isDescribedBody(shape.body) ? [] : typesIn(shape).flatMap(shapesIn));
 }

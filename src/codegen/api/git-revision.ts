@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { posix, relative, resolve } from 'node:path';
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import { findOrAdd } from '../../base/util/lists.ts';
 import { toSlashes } from './find-inputs.ts';
 import { toSourceText } from './generate.ts';
 
@@ -34,12 +35,9 @@ export function openRevision(cwd: string, revision: string): Revision {
   const filesByPath = new Map<string, Buffer | undefined>();
   const readAtRevision = (path: string): string | undefined => {
     const pathInRepo = posix.join(repoPathPrefix.trim(), toSlashes(relative(cwd, path)));
-    if (!filesByPath.has(pathInRepo))
-      filesByPath.set(
-        pathInRepo,
-        pathInRepo.startsWith('../') ? undefined : runGit(cwd, ['show', `${commit}:${pathInRepo}`]),
-      );
-    const bytes = filesByPath.get(pathInRepo);
+    const bytes = findOrAdd(filesByPath, pathInRepo, () =>
+      pathInRepo.startsWith('../') ? undefined : runGit(cwd, ['show', `${commit}:${pathInRepo}`]),
+    );
     return bytes === undefined ? undefined : toSourceText(bytes, path);
   };
   const lsFilesOutput = runGit(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts'])?.toString();

@@ -5,6 +5,7 @@ import type * as NativeAst from 'typescript/ast';
 import type * as NativeFs from 'typescript/fs';
 import type * as Native from 'typescript/sync';
 import type Classic from 'typescript-6';
+import { findOrAdd } from '../../base/util/lists.ts';
 import type { Compiler, Compilers } from '../computed/compiler.ts';
 import type { FileSetOptions } from '../file-set.ts';
 import type { TypeRefusal } from '../lower/refusals.ts';
@@ -44,9 +45,7 @@ class ProjectCompilers implements Compilers {
 
   open(definition: string): Compiler | TypeRefusal {
     const key = projectKey(definition);
-    const compiler = this.#compilersByProject.get(key) ?? this.#openCompiler(definition, key);
-    this.#compilersByProject.set(key, compiler);
-    return compiler;
+    return findOrAdd(this.#compilersByProject, key, () => this.#openCompiler(definition, key));
   }
 
   isGenerated(file: string, specifier: string): boolean {
@@ -83,9 +82,6 @@ function projectKey(definition: string): string {
   return JSON.stringify([tsconfigFor(dirname(definition))?.path, findTypeScript(definition)]);
 }
 
-/**
- * Returns the path of the package.json of the `typescript` package that a definition would import.
- */
 function findTypeScript(definition: string): string | undefined {
   try {
     // Search the disk directly, because Node.js caches failed lookups, and watch mode must notice

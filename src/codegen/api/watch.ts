@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expectNames } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
-import { inputFolders, isFolder } from './find-inputs.ts';
+import { inputFolders, isFolder, nearestFolder } from './find-inputs.ts';
 import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from './generate.ts';
 
 /** Options of {@link watchDefinitions}. */
@@ -143,8 +143,12 @@ class DefinitionWatch {
    */
   #watchFolders(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
+    // If a file's folder is missing, the watcher of an ancestor notices when it is created again.
     return this.#watchers.update(
-      new Set([...inputFolders, ...[...this.#sourcePaths, ...alsoWatch].map((path) => folderAbove(resolve(path)))]),
+      new Set([
+        ...inputFolders,
+        ...[...this.#sourcePaths, ...alsoWatch].map((path) => nearestFolder(dirname(resolve(path)))),
+      ]),
     );
   }
 
@@ -185,15 +189,6 @@ class DefinitionWatch {
     this.#lastOutcome = error.message;
     this.#options.onError(error);
   }
-}
-
-/**
- * Returns the folder to watch for a file. If the file's own folder is missing, this is the nearest
- * existing ancestor, whose watcher will notice when the folder is created again.
- */
-function folderAbove(path: string): string {
-  const folder = dirname(path);
-  return folder === path || isFolder(folder) ? folder : folderAbove(folder);
 }
 
 /**

@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../rpc/wire/type-layout/layout.ts';
 
 /**
@@ -35,8 +36,6 @@ export class NumberedTypes {
   }
 
   #typeNumberOf(name: string): number {
-    const typeNumber = this.#numbersByName.get(name) ?? this.#numbersByName.size;
-    this.#numbersByName.set(name, typeNumber);
-    return typeNumber;
+    return findOrAdd(this.#numbersByName, name, () => this.#numbersByName.size);
   }
 }

@@ -6,6 +6,8 @@
  * Most of these lists can be derived from the current layouts. The lock file stores only the
  * others, under `history`.
  */
+
+import { findOrAdd } from '../../base/util/lists.ts';
 import {
   ANY_OBJECT,
   isDescribed,
@@ -190,9 +192,7 @@ export class Orders {
   }
 
   #listsOf(owner: string): Map<string, readonly string[]> {
-    const lists = this.#listsByOwner.get(owner) ?? new Map<string, readonly string[]>();
-    this.#listsByOwner.set(owner, lists);
-    return lists;
+    return findOrAdd(this.#listsByOwner, owner, () => new Map<string, readonly string[]>());
   }
 }
 

@@ -50,7 +50,6 @@ function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel
   const [first = NULL_TYPE, second = NULL_TYPE] = partModels;
   switch (name) {
     case 'list':
-      return { kind: 'list', item: first, readonly: false };
     case 'set':
       return { kind: 'list', item: first, readonly: false };
     case 'map':

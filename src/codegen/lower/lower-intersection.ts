@@ -1,4 +1,4 @@
-import type { TSIntersectionType, TSType } from 'oxc-parser';
+import type { TSIntersectionType } from 'oxc-parser';
 import { toPascalCase } from '../identifiers.ts';
 import {
   type Field,
@@ -10,7 +10,7 @@ import {
   withoutLimits,
 } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
-import { bodyOfObjects, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
+import { bodyOfObjects, flattenMembers, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
 import type { TypeAt, TypePlace } from './type-place.ts';
@@ -25,9 +25,7 @@ export function lowerIntersection(
   node: TSIntersectionType,
   place: TypePlace,
 ): TypeModel | undefined {
-  const memberModels = flattenIntersection(node.types).map((member, index) =>
-    lowering.lowerPart(member, place, index + 1),
-  );
+  const memberModels = flattenMembers(node).map((member, index) => lowering.lowerPart(member, place, index + 1));
   if (memberModels.includes(undefined)) return undefined;
   const members = memberModels as readonly TypeModel[];
   if (members.every(isObjectType)) return intersectObjects(lowering, members, { node, place });
@@ -38,13 +36,6 @@ export function lowerIntersection(
   return (
     type ?? lowering.refuse(node, place, { message: 'no value has all of these types', hint: 'remove one of them' })
   );
-}
-
-function flattenIntersection(types: readonly TSType[]): TSType[] {
-  return types.flatMap((type) => {
-    const unwrappedType = type.type === 'TSParenthesizedType' ? type.typeAnnotation : type;
-    return unwrappedType.type === 'TSIntersectionType' ? flattenIntersection(unwrappedType.types) : [unwrappedType];
-  });
 }
 
 type Pair<T> = readonly [T, T];

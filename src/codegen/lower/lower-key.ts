@@ -38,10 +38,6 @@ export function lowerKey(text: string, request: RequestModel, shapes: Shapes): L
   return { path };
 }
 
-/**
- * Looks up a field in each of the object types. An entry is `undefined` if that type lacks the
- * field.
- */
 function fieldsNamed(objects: readonly ObjectType[] | undefined, name: string): readonly (Field | undefined)[] {
   return objects?.map(({ fields }) => fields.find((field) => field.name === name)) ?? [undefined];
 }

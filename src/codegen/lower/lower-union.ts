@@ -1,4 +1,4 @@
-import type { TSType, TSUnionType } from 'oxc-parser';
+import type { TSIntersectionType, TSType, TSUnionType } from 'oxc-parser';
 import {
   type Field,
   type LiteralValue,
@@ -18,7 +18,7 @@ import type { TypeAt, TypePlace } from './type-place.ts';
 
 /** Lowers `A | B`. */
 export function lowerUnion(lowering: Lowering, node: TSUnionType, place: TypePlace): TypeModel | undefined {
-  const memberNodes = flattenUnion(node.types).filter(({ type }) => type !== 'TSNeverKeyword');
+  const memberNodes = flattenMembers(node).filter(({ type }) => type !== 'TSNeverKeyword');
   const nonNullishNodes = memberNodes.filter(({ type }) => type !== 'TSNullKeyword' && type !== 'TSUndefinedKeyword');
   const memberModels = nonNullishNodes.map((member, index) =>
     lowering.lowerPart(member, place, nonNullishNodes.length === 1 ? '' : index + 1),
@@ -32,11 +32,11 @@ export function lowerUnion(lowering: Lowering, node: TSUnionType, place: TypePla
   return unionOf(lowering, [...(memberModels as TypeModel[]), ...nullishTypes], { node, place });
 }
 
-/** Removes the parentheses and nesting of a union. */
-function flattenUnion(types: readonly TSType[]): TSType[] {
-  return types.flatMap((type) => {
+/** Returns the members of a union or an intersection, without parentheses and nesting. */
+export function flattenMembers(node: TSUnionType | TSIntersectionType): TSType[] {
+  return node.types.flatMap((type) => {
     const unwrappedType = type.type === 'TSParenthesizedType' ? type.typeAnnotation : type;
-    return unwrappedType.type === 'TSUnionType' ? flattenUnion(unwrappedType.types) : [unwrappedType];
+    return unwrappedType.type === node.type ? flattenMembers(unwrappedType) : [unwrappedType];
   });
 }
 
@@ -233,10 +233,6 @@ function discriminatedBody(objects: readonly ObjectType[]): ShapeBody | undefine
   return variants.length > MAX_UNION_MEMBERS ? undefined : { kind: 'union', discriminant, variants };
 }
 
-/**
- * Returns the literal values of a field, or none if it is missing, optional or not of a literal
- * type.
- */
 function literalsOf(fields: readonly Field[], name: string): readonly LiteralValue[] {
   const field = fields.find((candidate) => candidate.name === name);
   const type = field === undefined || field.optional ? undefined : unwrapAlias(field.type);

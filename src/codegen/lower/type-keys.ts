@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
 
 /**
@@ -15,9 +16,7 @@ export class TypeKeys {
    */
   keyOf(type: TypeModel): string {
     const unwrappedType = unwrapAlias(type);
-    const key = this.#keyCache.get(unwrappedType) ?? this.#makeKey(unwrappedType);
-    this.#keyCache.set(unwrappedType, key);
-    return key;
+    return findOrAdd(this.#keyCache, unwrappedType, () => this.#makeKey(unwrappedType));
   }
 
   /**
@@ -53,9 +52,7 @@ export class TypeKeys {
 
   /** Interns an object or a string: returns a number that is unique to it. */
   numberOf(value: object | string): number {
-    const valueId = this.#idsByValue.get(value) ?? this.#idsByValue.size;
-    this.#idsByValue.set(value, valueId);
-    return valueId;
+    return findOrAdd(this.#idsByValue, value, () => this.#idsByValue.size);
   }
 
   #makeKey(type: BareType): string {
