@@ -53,10 +53,6 @@ export class EventHub {
     this.#coalesceMs = coalesceMs;
   }
 
-  /**
-   * Calls `listener` with every event from now on. Returns a function that unsubscribes it.
-   * @throws RpcError `INVALID_ARGUMENT`
-   */
   subscribe(listener: (event: ClusterEvent) => void, options: SubscribeOptions = {}): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function that takes an event', listener);
     expectNames('', options, { coalesceMs: true });

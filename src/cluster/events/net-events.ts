@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive } from '../swim/node-info.ts';
 import { hasSameTags } from '../swim/tags.ts';
@@ -22,7 +23,7 @@ export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEven
   for (const event of events) {
     if (event.kind === 'localHealth') healthEvent = event;
     else if (!isAboutPresence(event)) keptEvents.push(event);
-    else addNodeEvent(eventsByNode, event);
+    else findOrAdd(eventsByNode, event.node.nodeId, () => []).push(event);
   }
   if (healthEvent !== undefined) keptEvents.push(healthEvent);
   const netNodeEvents = [...eventsByNode.values()].flatMap(netOfNode);
@@ -44,12 +45,6 @@ type ListedState = 'absent' | 'alive' | 'suspect' | 'failed' | 'left';
  */
 export function isAboutPresence(event: ClusterEvent): event is NodeEvent {
   return 'node' in event && event.kind !== 'nodeExpelled';
-}
-
-function addNodeEvent(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
-  const events = byNode.get(event.node.nodeId);
-  if (events === undefined) byNode.set(event.node.nodeId, [event]);
-  else events.push(event);
 }
 
 /**

@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import type { NodeInfo } from '../swim/node-info.ts';
 import { hasSameServices, withServices } from '../swim/services.ts';
 import { hasSameTags } from '../swim/tags.ts';
@@ -36,9 +37,7 @@ export class ViewSnapshot {
    * whole list if `sent` is undefined. There is always at least one message.
    */
   updateFrom(sent: ViewSnapshot | undefined): readonly Uint8Array[] {
-    const messages = this.#encodedUpdates.get(sent ?? NO_SNAPSHOT_KEY) ?? splitIntoMessages(this.#changesFrom(sent));
-    this.#encodedUpdates.set(sent ?? NO_SNAPSHOT_KEY, messages);
-    return messages;
+    return findOrAdd(this.#encodedUpdates, sent ?? NO_SNAPSHOT_KEY, () => splitIntoMessages(this.#changesFrom(sent)));
   }
 
   #changesFrom(sent: ViewSnapshot | undefined): ViewPart {

@@ -243,7 +243,7 @@ export class ClusterSecurity {
    */
   #enqueue<T>(change: () => Promise<T>): Promise<T> {
     const result = this.#queueTail.then(() => {
-      this.#expectOpen();
+      if (this.#closeController.signal.aborted) throw leftMeanwhileError(this.#options.nodeId);
       this.#isBusy = true;
       return change();
     });
@@ -314,10 +314,6 @@ export class ClusterSecurity {
   #expectNotLeft(): void {
     if (!this.#closeController.signal.aborted) return;
     throw new RpcError('FAILED_PRECONDITION', `Node ${this.#options.nodeId} is not in a cluster: it left`);
-  }
-
-  #expectOpen(): void {
-    if (this.#closeController.signal.aborted) throw leftMeanwhileError(this.#options.nodeId);
   }
 }
 

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import { metadataText } from '../../rpc/wire/metadata.ts';
 
 /** The decision to expel (ban) a node from the cluster, or to readmit it afterwards. */
@@ -160,14 +161,8 @@ export class CertificateBook {
   record(nodeId: string, fingerprint: string): void {
     const knownFingerprints = this.of(nodeId);
     if (nodeId === this.#ownNodeId || knownFingerprints.at(-1) === fingerprint) return;
-    this.#fingerprintsByNode.delete(nodeId);
-    this.#fingerprintsByNode.set(
-      nodeId,
-      [...knownFingerprints.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS),
-    );
-    if (this.#fingerprintsByNode.size <= MAX_TRACKED_NODES) return;
-    const oldestNode = this.#fingerprintsByNode.keys().next();
-    if (!oldestNode.done) this.#fingerprintsByNode.delete(oldestNode.value);
+    const value = [...knownFingerprints.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS);
+    keepRecent(this.#fingerprintsByNode, { key: nodeId, value, limit: MAX_TRACKED_NODES });
   }
 
   of(nodeId: string): readonly string[] {

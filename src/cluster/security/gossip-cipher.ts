@@ -1,4 +1,5 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
+import { keepRecent } from '../../base/util/lists.ts';
 import { MAX_DATAGRAM_BYTES } from '../swim/settings.ts';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
@@ -225,11 +226,7 @@ interface CipherSession {
 }
 
 function rememberSession(sessions: Map<string, CipherSession>, sessionName: string, session: CipherSession): void {
-  sessions.delete(sessionName);
-  sessions.set(sessionName, session);
-  if (sessions.size <= MAX_SESSIONS) return;
-  const oldestSession = sessions.keys().next();
-  if (!oldestSession.done) sessions.delete(oldestSession.value);
+  keepRecent(sessions, { key: sessionName, value: session, limit: MAX_SESSIONS });
 }
 
 /**

@@ -6,7 +6,6 @@ import {
   CertificateBook,
   coverOf,
   type Expulsion,
-  findExpulsions,
   mergeExpulsion,
   mergeExpulsions,
   nextVersion,
@@ -292,14 +291,6 @@ export class TrustStore {
 
   isExpelled(nodeId: string): boolean {
     return this.#expulsions.some((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
-  }
-
-  /** Returns the expulsions that may ban a peer, by its name or its certificate. */
-  findExpulsions(peer: {
-    readonly nodeId: string | undefined;
-    readonly fingerprint: string | undefined;
-  }): readonly Expulsion[] {
-    return findExpulsions(this.#expulsions, peer);
   }
 
   /** Remembers the certificate that an admitted node showed, in case it is expelled later. */

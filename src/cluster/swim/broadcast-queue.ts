@@ -120,10 +120,6 @@ interface BroadcastItem {
   transmits: number;
 }
 
-/**
- * Returns the index of the item with this `order` in a sorted list, or the index at which to insert
- * it.
- */
 function positionOf(list: readonly BroadcastItem[], order: number): number {
   return partitionPoint(list, (item) => item.order < order);
 }

@@ -269,9 +269,6 @@ function fetchedBytesOf(members: readonly Member[]): number {
   return members.reduce((sum, member) => sum + member.fetchedBytes, 0);
 }
 
-/**
- * The tags that a member has announced by reference, and that the local node still has to fetch.
- */
 interface MissingTags {
   readonly nodeId: string;
   readonly hash: string;

@@ -2,7 +2,7 @@ import { expectText, invalidArgument } from '../../base/errors/expect.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
-import { type NodeState, STATE_RANK, stateFromRank } from './node-info.ts';
+import { type NodeState, STATE_RANK, stateFromRank, type Version } from './node-info.ts';
 
 /**
  * Reads a node id. This file encodes the fields that both datagrams and internal calls use, and
@@ -24,6 +24,17 @@ export function readEpoch(reader: ByteReader): number {
   const epoch = reader.readVarint();
   if (epoch > MAX_EPOCH) throw new MalformedBytesError(`an epoch of ${epoch} leaves no room above it`);
   return epoch;
+}
+
+/** Writes the node id, epoch and incarnation with which every statement about a member begins. */
+export function writeVersion(writer: ByteWriter, part: Version & { readonly nodeId: string }): void {
+  writer.writeString(part.nodeId);
+  writer.writeVarint(part.epoch);
+  writer.writeUint32(part.incarnation);
+}
+
+export function readVersion(reader: ByteReader): Version & { readonly nodeId: string } {
+  return { nodeId: readNodeId(reader), epoch: readEpoch(reader), incarnation: reader.readUint32() };
 }
 
 export function readAddress(reader: ByteReader): string {

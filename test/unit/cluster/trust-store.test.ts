@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
+import { findExpulsions } from '../../../src/cluster/security/expulsions.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
 import {
   advance,
@@ -343,7 +344,7 @@ describe('an expulsion', () => {
 
 /** The expelled nodes that are said to have used the certificate. */
 function barredBy(trust: TrustStore, fingerprint: string): readonly string[] {
-  return trust.findExpulsions({ nodeId: undefined, fingerprint }).map(({ nodeId }) => nodeId);
+  return findExpulsions(trust.expulsions, { nodeId: undefined, fingerprint }).map(({ nodeId }) => nodeId);
 }
 
 function make(): { trust: TrustStore; clock: FakeClock; told: string[]; opens: (keys: Keyring) => boolean } {

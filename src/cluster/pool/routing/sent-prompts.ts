@@ -102,9 +102,6 @@ export class SentPrompts {
     return { ...hashPrompt([promptBytes], tailLengths), earlierLength: continuesLastPrompt ? text.length : 0 };
   }
 
-  /**
-   * Returns the length in bytes of the longest prefix of the prompt that was sent to this worker.
-   */
   lengthAt(nodeId: string, prompt: Prompt): number {
     const [recentHashes, olderHashes] = [this.#recentHashes.get(nodeId), this.#olderHashes.get(nodeId)];
     return longestKnownPrefix(
