@@ -5,7 +5,7 @@ import type { ClientAuth, ListenerIdentity, Pem } from '../base/interfaces/trans
 import type { ClusterOptions } from '../cluster/options.ts';
 import { missingName, VIOLATED_CONSTRAINT, wrongPurpose } from '../transports/certificate-advice.ts';
 import { findChainEnd } from '../transports/certs/chain-end.ts';
-import { parseCertificates } from '../transports/certs/pem.ts';
+import { certificatesIn } from '../transports/certs/pem.ts';
 import { isSelfSigned } from '../transports/certs/self-signed.ts';
 import { tryHandshake } from '../transports/tls/trial-handshake.ts';
 
@@ -92,15 +92,6 @@ function explain(code: string, role: 'client' | 'server'): string {
   if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID')
     return 'The certificate or an authority in its chain has expired or is not valid yet: renew that one';
   return `Peers would refuse the certificate's chain (${code === 'UNSPECIFIED' ? VIOLATED_CONSTRAINT : code}): check it with openssl verify`;
-}
-
-function certificatesIn(pem: Pem | undefined): readonly X509Certificate[] {
-  try {
-    return pem === undefined ? [] : parseCertificates(pem, 'cert');
-  } catch {
-    // The transport reports an invalid certificate, and the in-memory transport needs none.
-    return [];
-  }
 }
 
 const UNKNOWN_AUTHORITY =

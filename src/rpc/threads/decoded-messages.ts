@@ -193,5 +193,6 @@ export function mapItems(
   };
 }
 
-type Items = AsyncIterable<unknown> | Iterable<unknown>;
+/** The requests or responses of a stream. */
+export type Items = AsyncIterable<unknown> | Iterable<unknown>;
 type ValueMapper = (value: unknown) => unknown;

@@ -11,10 +11,6 @@ import type { ServiceSource } from './thread-link.ts';
 
 export interface ThreadPoolOptions {
   readonly threads: number;
-  /**
-   * How long a stuck thread may stay silent before it is replaced. Infinity means that it is never
-   * replaced.
-   */
   readonly replaceStuckAfterMs: number;
   /** The entry point of each thread. */
   readonly main: URL;

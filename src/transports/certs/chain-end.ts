@@ -1,7 +1,7 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Pem } from '../../base/interfaces/transport.ts';
 import { expiryOf } from './peer-certificate.ts';
-import { parseCertificates, subjectOf } from './pem.ts';
+import { certificatesIn, subjectOf } from './pem.ts';
 import { isSelfSigned } from './self-signed.ts';
 
 /**
@@ -71,15 +71,6 @@ function firstToExpire(
   return latestToExpire !== undefined && expiryOf(latestToExpire) <= expiryOf(certificate)
     ? latestToExpire
     : certificate;
-}
-
-function certificatesIn(pem: Pem | undefined): readonly X509Certificate[] {
-  try {
-    return pem === undefined ? [] : parseCertificates(pem, 'cert');
-  } catch {
-    // An invalid certificate is reported by the transport, and the in-memory transport needs none.
-    return [];
-  }
 }
 
 const MAX_NOTICE_MS = 30 * 86_400_000;

@@ -5,13 +5,13 @@ import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { CloseInfo } from '../../../../src/base/interfaces/transport.ts';
 import type { EngineEnd } from '../../../../src/transports/quic/quic-error.ts';
 import {
-  type DialTarget,
   handshakeError,
   isQuicUnavailable,
   listenError,
   missingBinary,
   toCloseInfo,
 } from '../../../../src/transports/quic/quic-error.ts';
+import type { DialTarget } from '../../../../src/transports/staggered-race.ts';
 
 const target: DialTarget = {
   address: 'node.local:61000',
