@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import { metadataText } from '../../rpc/wire/metadata.ts';
 
 /** The decision to expel (ban) a node from the cluster, or to readmit it afterwards. */
@@ -160,22 +161,14 @@ export class CertificateBook {
   record(nodeId: string, fingerprint: string): void {
     const knownFingerprints = this.of(nodeId);
     if (nodeId === this.#ownNodeId || knownFingerprints.at(-1) === fingerprint) return;
-    this.#fingerprintsByNode.delete(nodeId);
-    this.#fingerprintsByNode.set(
-      nodeId,
-      [...knownFingerprints.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS),
-    );
-    if (this.#fingerprintsByNode.size <= MAX_TRACKED_NODES) return;
-    const oldestNode = this.#fingerprintsByNode.keys().next();
-    if (!oldestNode.done) this.#fingerprintsByNode.delete(oldestNode.value);
+    const value = [...knownFingerprints.filter((other) => other !== fingerprint), fingerprint].slice(-MAX_FINGERPRINTS);
+    keepRecent(this.#fingerprintsByNode, { key: nodeId, value, limit: MAX_TRACKED_NODES });
   }
 
-  /** The last few certificates of a node, newest last. */
   of(nodeId: string): readonly string[] {
     return this.#fingerprintsByNode.get(nodeId) ?? [];
   }
 
-  /** Whether a node other than `nodeId` uses the certificate. */
   isShownByOther(fingerprint: string, nodeId: string): boolean {
     if (this.#ownNodeId !== nodeId && this.#ownFingerprint() === fingerprint) return true;
     for (const [otherNodeId, fingerprints] of this.#fingerprintsByNode)

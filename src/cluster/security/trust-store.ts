@@ -6,7 +6,6 @@ import {
   CertificateBook,
   coverOf,
   type Expulsion,
-  findExpulsions,
   mergeExpulsion,
   mergeExpulsions,
   nextVersion,
@@ -83,7 +82,6 @@ export class TrustStore {
    * a copy of that key, even if the keyring claims to have been created after the expulsion.
    */
   #exposedKey: GossipKey | undefined;
-  /** The key of the last rotation that this node began. */
   #ownRotationKey: GossipKey | undefined;
 
   constructor(options: TrustStoreOptions) {
@@ -295,14 +293,6 @@ export class TrustStore {
     return this.#expulsions.some((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
   }
 
-  /** Returns the expulsions that may ban a peer, by its name or its certificate. */
-  findExpulsions(peer: {
-    readonly nodeId: string | undefined;
-    readonly fingerprint: string | undefined;
-  }): readonly Expulsion[] {
-    return findExpulsions(this.#expulsions, peer);
-  }
-
   /** Remembers the certificate that an admitted node showed, in case it is expelled later. */
   recordCertificate(nodeId: string, fingerprint: string): void {
     this.#certificates.record(nodeId, fingerprint);
@@ -340,7 +330,6 @@ export class TrustStore {
     );
   }
 
-  /** Returns the list without the unconfirmed expulsions of these nodes. */
   #expulsionsWithout(nodeIds: readonly string[]): readonly Expulsion[] {
     return this.#expulsions.filter(
       ({ nodeId, isExpelled, isConfirmed }) => !isExpelled || isConfirmed || !nodeIds.includes(nodeId),

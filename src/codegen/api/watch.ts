@@ -4,7 +4,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { expectNames } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
-import { inputFolders, isFolder } from './find-inputs.ts';
+import { inputFolders, isFolder, nearestFolder } from './find-inputs.ts';
 import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from './generate.ts';
 
 /** Options of {@link watchDefinitions}. */
@@ -143,8 +143,12 @@ class DefinitionWatch {
    */
   #watchFolders(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
+    // If a file's folder is missing, the watcher of an ancestor notices when it is created again.
     return this.#watchers.update(
-      new Set([...inputFolders, ...[...this.#sourcePaths, ...alsoWatch].map((path) => folderAbove(resolve(path)))]),
+      new Set([
+        ...inputFolders,
+        ...[...this.#sourcePaths, ...alsoWatch].map((path) => nearestFolder(dirname(resolve(path)))),
+      ]),
     );
   }
 
@@ -188,15 +192,6 @@ class DefinitionWatch {
 }
 
 /**
- * Returns the folder to watch for a file. If the file's own folder is missing, this is the nearest
- * existing ancestor, whose watcher will notice when the folder is created again.
- */
-function folderAbove(path: string): string {
-  const folder = dirname(path);
-  return folder === path || isFolder(folder) ? folder : folderAbove(folder);
-}
-
-/**
  * The debounce interval: a run starts once no file has changed for this long. Editors and
  * formatters can write a file several times for one save.
  */
@@ -211,7 +206,6 @@ interface FolderListener {
    * it is not known which entry changed.
    */
   onChange(path: string | undefined): void;
-  /** Called when a folder cannot be watched. */
   onError(error: RpcError): void;
 }
 

@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../rpc/wire/type-layout/layout.ts';
 
 /**
@@ -17,7 +18,6 @@ export class NumberedTypes {
     return this.#numbersByName.size === 0;
   }
 
-  /** Returns a layout in which references to named types are replaced with numbers. */
   type(type: LayoutType): LayoutType {
     return renameReferences(type, (name) => String(this.#typeNumberOf(name)));
   }
@@ -36,8 +36,6 @@ export class NumberedTypes {
   }
 
   #typeNumberOf(name: string): number {
-    const typeNumber = this.#numbersByName.get(name) ?? this.#numbersByName.size;
-    this.#numbersByName.set(name, typeNumber);
-    return typeNumber;
+    return findOrAdd(this.#numbersByName, name, () => this.#numbersByName.size);
   }
 }
