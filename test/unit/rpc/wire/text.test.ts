@@ -35,6 +35,19 @@ describe('text', () => {
     }
   });
 
+  test('is refused when it is long and has an overlong, cut or too high character', () => {
+    for (const ending of [
+      [0xc0, 0x80],
+      [0xe4, 0xb8],
+      [0xf4, 0x90, 0x80, 0x80],
+      [0xed, 0xa0, 0xbc, 0xed, 0xbe, 0x89],
+    ]) {
+      const bytes = write(['a'.repeat(70_000)]);
+      bytes.set(ending, bytes.length - ending.length);
+      assert.throws(() => readText(new ByteReader(bytes)), /not UTF-8/);
+    }
+  });
+
   test('arrives as it was, whatever is before and after it', () => {
     fc.assert(
       fc.property(texts, (values) => {
