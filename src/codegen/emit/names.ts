@@ -135,7 +135,7 @@ const GLOBAL_NAMES: readonly string[] = (
  * of these names gets a suffix: `Text` is written by `writeTextShape`.
  */
 const HELPER_SUFFIXES: ReadonlySet<string> = new Set(
-  'Bigint Boolean Bytes Date Float32 Int64 Json Literal NextPresence Null Number Numbers Presence Signed Text TypedArray Uint64 Unsigned'.split(
+  'Bigint Boolean Bytes Date Float32 Float32List Int64 Json Literal NextPresence Null Number Numbers Presence Signed Text TypedArray Uint64 Unsigned'.split(
     ' ',
   ),
 );

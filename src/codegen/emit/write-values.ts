@@ -150,6 +150,12 @@ export function isEmpty({ body }: Shape): boolean {
   return body?.kind === 'struct' && body.fields.length === 0;
 }
 
+/** Whether a type is this scalar, or an alias of it, and has no limits. */
+export function isScalar(type: TypeModel, scalar: Scalar): boolean {
+  const bareType = unwrapAlias(type);
+  return bareType.kind === 'scalar' && bareType.scalar === scalar;
+}
+
 function writeUnion(
   file: FileWriter,
   shape: Shape,
@@ -287,6 +293,12 @@ function writeList(file: FileWriter, item: TypeModel, place: WritePlace): void {
   const itemVariable = locals.claim('item');
   refuseUnless(file, [file.call('isList', local), 'an array'], place);
   file.line(`writer.writeVarint(${local}.length);`);
+  if (isScalar(item, 'float32')) {
+    const itemPlace = { local: `${local}[${index}]`, path: [...place.path, index] };
+    file.line(`const ${index} = ${file.call('writeFloat32List', 'writer', local)};`);
+    const error = mismatchErrorCode(file, quote(SCALAR_CALLS.float32.expected), itemPlace);
+    return file.line(`if (${index} >= 0) throw ${error};`);
+  }
   file.block(`for (let ${index} = 0; ${index} < ${local}.length; ${index}++) {`, () => {
     file.line(`const ${itemVariable} = ${local}[${index}] as ${file.valueText(item)};`);
     emitWrite(file, item, { ...place, local: itemVariable, path: [...place.path, index] });
@@ -323,8 +335,7 @@ function writeMap(
     emitWrite(file, keyType, { ...place, local: key, path: [...place.path, index] });
     // In an error path, a string key is more helpful than an index. The key has just been
     // validated.
-    const bareKeyType = unwrapAlias(keyType);
-    const pathStep = bareKeyType.kind === 'scalar' && bareKeyType.scalar === 'string' ? key : index;
+    const pathStep = isScalar(keyType, 'string') ? key : index;
     emitWrite(file, value, { ...place, local: itemVariable, path: [...place.path, pathStep] });
     file.line(`${index}++;`);
   });
