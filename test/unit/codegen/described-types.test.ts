@@ -105,6 +105,29 @@ describe('a type without a compact layout', async () => {
     for (let i = 0; i < 50; i++) value = { next: value, b: '' };
     assert.deepEqual(send(nested, value), value);
   });
+
+  it('checks each object once in every one of several nested unions below an index signature', async () => {
+    const union = 'export type U = { next?: U; z: string } | { next?: U; b: string };';
+    const nested = codecOf(await versionOf(union + returning('{ first: U; [name: string]: U }')));
+    let chain: object = { b: '' };
+    for (let i = 0; i < 50; i++) chain = { next: chain, b: '' };
+    const value = { first: chain, second: structuredClone(chain) };
+    assert.deepEqual(send(nested, value), value);
+  });
+
+  it('charges the decode budget for its keys in every message', () => {
+    const bytes = encode(codec, { text: 'a', note: 'b' });
+    const chargeOf = (read: (reader: ByteReader) => unknown): number => {
+      const reader = new ByteReader(bytes);
+      read(reader);
+      return reader.memoryTaken;
+    };
+    for (let i = 0; i < 3; i++)
+      assert.equal(
+        chargeOf((reader) => codec.decode(reader)),
+        chargeOf(readAny),
+      );
+  });
 });
 
 describe('a union with a member that has fewer properties', async () => {
