@@ -92,6 +92,58 @@ describe('batched calls', () => {
     await Promise.all(left);
   });
 
+  for (const order of [
+    [2, 1, 0],
+    [0, 2, 1],
+    [1, 0, 2],
+  ])
+    it(`count as stuck only after all callers have left, in the order ${order}`, async () => {
+      const { network, client } = await embedding(() => new Promise(() => undefined));
+      const callers = order.map(() => new AbortController());
+      const left = callers.map(({ signal }) =>
+        client.callRaw('Model.embed', Buffer.from('a'), { signal, timeoutMs: 0 }),
+      );
+      const settled = Promise.allSettled(left);
+      await network.advance(50);
+      const stuckCounts: number[] = [];
+      for (const index of order) {
+        callers[index].abort();
+        await network.advance(11_000);
+        stuckCounts.push(network.logs.filter((line) => line.includes('a batch is stuck')).length);
+      }
+      assert.deepEqual(stuckCounts, [0, 0, 1]);
+      await settled;
+    });
+
+  for (const [how, withSignal] of Object.entries({
+    'a new context': ({ clock }, signal) => ({ clock, signal }),
+    'a property of the context': (context, signal) => Object.defineProperty(context, 'signal', { value: signal }),
+    'a proxy': (context, signal) => new Proxy(context, { get: (own, key) => (key === 'signal' ? signal : own[key]) }),
+  }))
+    it(`follow a signal that was replaced through ${how}`, async () => {
+      const cancel = new AbortController();
+      const handle = batched<string, string>({ maxItems: 2, maxWaitMs: 100 }, (texts) => texts);
+      const { network, client } = await serving((text, context) => handle(text, withSignal(context, cancel.signal)));
+      const failed = assert.rejects(embed(client, 'a'), { code: 'ABORTED' });
+      await network.advance(50);
+      cancel.abort(new RpcError('ABORTED', 'The interceptor gave up'));
+      await network.run(failed);
+    });
+
+  it("log no failure when one call's signal ends a batch that all callers have left", async () => {
+    const { network, client } = await embedding(
+      (_, contexts) =>
+        new Promise((_, reject) => contexts[1].signal.addEventListener('abort', () => reject(new Error('stopped')))),
+    );
+    const cancel = new AbortController();
+    const left = Promise.allSettled(['a', 'b'].map((text) => embed(client, text, cancel.signal)));
+    await network.advance(50);
+    cancel.abort();
+    await network.advance(50);
+    await left;
+    assert.doesNotMatch(network.logs.join(), /stopped/);
+  });
+
   it('go on when one of them is cancelled, before or after they began', async () => {
     const aborted: boolean[][] = [];
     const { network, client, batches } = await embedding(async (texts, contexts) => {
