@@ -67,6 +67,29 @@ describe('the spans of a call', () => {
     });
   }
 
+  it('follow a peer that moves, and keep no attribute of an earlier call', async () => {
+    const network = new TestNetwork();
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+    server.registerRaw('T.move', (bytes, { connection }) => {
+      Object.defineProperty(connection, 'peer', { value: { address: 'elsewhere:7' }, configurable: true });
+      return bytes;
+    });
+    await network.run(server.listen('server:1'));
+    const client = new Client('server:1', { runtime: network.host('client') });
+    await network.run(client.callRaw('T.move', EMPTY, { tenant: 'acme' }));
+    await network.run(client.callRaw('T.move', EMPTY));
+    const keys = ['server.address', 'server.port', 'network.peer.address', 'rpcnet.tenant'];
+    assert.deepEqual(
+      exporter.getFinishedSpans().map(({ attributes }) => keys.map((key) => attributes[key])),
+      [
+        ['server', 1, 'client', 'acme'],
+        ['server', 1, 'server', 'acme'],
+        ['server', 1, 'elsewhere', undefined],
+        ['server', 1, 'server', undefined],
+      ],
+    );
+  });
+
   it('keep only the ends of a huge error message', async () => {
     const { network, client } = await started();
     await assert.rejects(network.run(client.callRaw('T.end', Buffer.alloc(100_000, 'x'))));
