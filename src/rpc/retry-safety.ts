@@ -1,6 +1,6 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { asTaken } from './client/outgoing-call.ts';
-import type { InterceptedCall, Interceptor } from './intercepted-call.ts';
+import type { InterceptedCall, Interceptor, Next } from './intercepted-call.ts';
 import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteration.ts';
 import type { AnyMethod } from './wire/method.ts';
 
@@ -16,15 +16,13 @@ export function guardNotTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
     const runInterceptor = interceptor((call: PassingCall) => {
       const forwardedCalls = call[FORWARDED_CALLS];
-      return forwardedCalls ? mapFailures(call, () => next(call), forwardedCalls.add(call.method)) : next(call);
+      return forwardedCalls ? mapFailures(call, next, forwardedCalls.add(call.method)) : next(call);
     });
     return (call) => {
       const forwardedCalls = new ForwardedCalls(call.method);
-      return mapFailures(
-        call,
-        () => runInterceptor({ ...call, [FORWARDED_CALLS]: forwardedCalls } as PassingCall),
-        forwardedCalls.correctNotTaken,
-      );
+      const passingCall: PassingCall = { ...call };
+      passingCall[FORWARDED_CALLS] = forwardedCalls;
+      return mapFailures(passingCall, runInterceptor, forwardedCalls.correctNotTaken);
     };
   };
 }
@@ -33,14 +31,15 @@ export function guardNotTaken(interceptor: Interceptor): Interceptor {
  * The key under which a call carries its `ForwardedCalls` through an interceptor. Symbol properties
  * are copied by `{ ...call }`, so the value survives if the interceptor copies the call.
  */
-const FORWARDED_CALLS = Symbol('forwarded');
-type PassingCall = InterceptedCall & { readonly [FORWARDED_CALLS]?: ForwardedCalls };
+export const FORWARDED_CALLS: unique symbol = Symbol('forwarded');
+type PassingCall = InterceptedCall & { [FORWARDED_CALLS]?: ForwardedCalls };
 
 type MapError = (error: unknown) => unknown;
 
-async function mapFailures({ method }: InterceptedCall, run: () => Promise<unknown>, map: MapError): Promise<unknown> {
+async function mapFailures(call: InterceptedCall, run: Next, map: MapError): Promise<unknown> {
+  const { method } = call;
   try {
-    const response = await run();
+    const response = await run(call);
     if (!streamsResponses(method) || !isStream(response)) return response;
     const mappedStream = response instanceof MappedErrors ? response : new MappedErrors(response);
     mappedStream.maps.push(map);
