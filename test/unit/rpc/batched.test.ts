@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import type { GreetingHandler } from '../../../examples/greeting/generated/greeting/index.ts';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { onAbort } from '../../../src/base/util/abort.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import { type BatchHandler, batched } from '../../../src/rpc/server/batched.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
@@ -142,6 +143,25 @@ describe('batched calls', () => {
     await network.advance(50);
     await left;
     assert.doesNotMatch(network.logs.join(), /stopped/);
+  });
+
+  it('keep their order when a listener of a cancelled call fills its batch', async () => {
+    const batches: string[] = [];
+    const handle = batched<string, string>({ maxItems: 2, maxWaitMs: 60_000 }, (texts) => {
+      batches.push(texts.join(''));
+      return texts;
+    });
+    const cancel = new AbortController();
+    const { network, client } = await serving(async (text, context) => {
+      const later: Promise<string>[] = [];
+      const other = { clock: context.clock, signal: new AbortController().signal };
+      onAbort(cancel.signal, () => later.push(...[...'bc'].map((one) => handle(one, other))));
+      handle(text, { ...other, signal: cancel.signal }).catch(() => undefined);
+      cancel.abort();
+      return (await Promise.all([...later, handle('d', other)])).join('');
+    });
+    assert.equal(await network.run(embed(client, 'a')), 'bcd');
+    assert.deepEqual(batches, ['ab', 'cd']);
   });
 
   it('go on when one of them is cancelled, before or after they began', async () => {
