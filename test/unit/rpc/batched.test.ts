@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import type { GreetingHandler } from '../../../examples/greeting/generated/greeting/index.ts';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { onAbort } from '../../../src/base/util/abort.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import { type BatchHandler, batched } from '../../../src/rpc/server/batched.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
@@ -90,6 +91,77 @@ describe('batched calls', () => {
     assert.equal(await network.run(later), 'later');
     assert.match(network.logs.join(), /a batch is stuck .*Model\.embed/);
     await Promise.all(left);
+  });
+
+  for (const order of [
+    [2, 1, 0],
+    [0, 2, 1],
+    [1, 0, 2],
+  ])
+    it(`count as stuck only after all callers have left, in the order ${order}`, async () => {
+      const { network, client } = await embedding(() => new Promise(() => undefined));
+      const callers = order.map(() => new AbortController());
+      const left = callers.map(({ signal }) =>
+        client.callRaw('Model.embed', Buffer.from('a'), { signal, timeoutMs: 0 }),
+      );
+      const settled = Promise.allSettled(left);
+      await network.advance(50);
+      const stuckCounts: number[] = [];
+      for (const index of order) {
+        callers[index].abort();
+        await network.advance(11_000);
+        stuckCounts.push(network.logs.filter((line) => line.includes('a batch is stuck')).length);
+      }
+      assert.deepEqual(stuckCounts, [0, 0, 1]);
+      await settled;
+    });
+
+  for (const [how, withSignal] of Object.entries({
+    'a new context': ({ clock }, signal) => ({ clock, signal }),
+    'a property of the context': (context, signal) => Object.defineProperty(context, 'signal', { value: signal }),
+    'a proxy': (context, signal) => new Proxy(context, { get: (own, key) => (key === 'signal' ? signal : own[key]) }),
+  }))
+    it(`follow a signal that was replaced through ${how}`, async () => {
+      const cancel = new AbortController();
+      const handle = batched<string, string>({ maxItems: 2, maxWaitMs: 100 }, (texts) => texts);
+      const { network, client } = await serving((text, context) => handle(text, withSignal(context, cancel.signal)));
+      const failed = assert.rejects(embed(client, 'a'), { code: 'ABORTED' });
+      await network.advance(50);
+      cancel.abort(new RpcError('ABORTED', 'The interceptor gave up'));
+      await network.run(failed);
+    });
+
+  it("log no failure when one call's signal ends a batch that all callers have left", async () => {
+    const { network, client } = await embedding(
+      (_, contexts) =>
+        new Promise((_, reject) => contexts[1].signal.addEventListener('abort', () => reject(new Error('stopped')))),
+    );
+    const cancel = new AbortController();
+    const left = Promise.allSettled(['a', 'b'].map((text) => embed(client, text, cancel.signal)));
+    await network.advance(50);
+    cancel.abort();
+    await network.advance(50);
+    await left;
+    assert.doesNotMatch(network.logs.join(), /stopped/);
+  });
+
+  it('keep their order when a listener of a cancelled call fills its batch', async () => {
+    const batches: string[] = [];
+    const handle = batched<string, string>({ maxItems: 2, maxWaitMs: 60_000 }, (texts) => {
+      batches.push(texts.join(''));
+      return texts;
+    });
+    const cancel = new AbortController();
+    const { network, client } = await serving(async (text, context) => {
+      const later: Promise<string>[] = [];
+      const other = { clock: context.clock, signal: new AbortController().signal };
+      onAbort(cancel.signal, () => later.push(...[...'bc'].map((one) => handle(one, other))));
+      handle(text, { ...other, signal: cancel.signal }).catch(() => undefined);
+      cancel.abort();
+      return (await Promise.all([...later, handle('d', other)])).join('');
+    });
+    assert.equal(await network.run(embed(client, 'a')), 'bcd');
+    assert.deepEqual(batches, ['ab', 'cd']);
   });
 
   it('go on when one of them is cancelled, before or after they began', async () => {
