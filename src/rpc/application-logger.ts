@@ -44,7 +44,6 @@ export function callLoggerOf(logger: Logger): Logger {
 }
 
 interface WrappedLogger extends Logger {
-  /** The application's own logger. */
   readonly wrapped: Logger;
   readonly unbound: Logger;
 }

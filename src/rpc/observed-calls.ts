@@ -36,11 +36,9 @@ export function logsCalls({ level }: Logger): boolean {
 /** The meters and logs in which the outcome of a call is recorded. */
 export interface CallObserver {
   readonly clock: Clock;
-  /** Records the call's duration and status code. */
   readonly meter?: MethodMeter | undefined;
   /** Counts the items of a stream. Only on a server. */
   readonly service?: ServiceMeter;
-  /** Logs one line for each call. */
   readonly logger?: Logger | undefined;
   /** Keeps the most recent calls for an operator to inspect. Only on a server. */
   readonly tap?: CallTap;
@@ -58,7 +56,6 @@ export class CallObservation {
   readonly #asyncScope: AsyncResource | undefined;
   #isEnded = false;
 
-  /** `fields` are logged with the outcome. */
   constructor(observer: CallObserver, fields: LogFields | undefined) {
     this.#observer = observer;
     this.#logFields = fields;
@@ -97,7 +94,6 @@ function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): P
  */
 const TIMEOUT_FRACTION = 0.9;
 
-/** The arguments from which an outgoing call is constructed. */
 interface CallParts {
   readonly method: AnyMethod;
   readonly request: unknown;

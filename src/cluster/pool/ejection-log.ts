@@ -11,7 +11,6 @@ import { type Ejection, type EjectionEnd, type EjectionListener, roundMeasuremen
 export class EjectionLog implements EjectionListener {
   readonly #runtime: LogRuntime;
   readonly #labelOf: (nodeId: string) => string;
-  /** When each message was last logged for each worker. */
   readonly #loggedAt = new Map<string, number>();
   /** How many circuit breakers eject each worker. Only the end of the last ejection is logged. */
   readonly #openCounts = new Map<string, number>();

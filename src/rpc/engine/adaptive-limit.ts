@@ -24,7 +24,6 @@ export class AdaptiveLimit {
   #phaseStartedAt = 0;
   #wasLimitReached = false;
   #sampleCount = 0;
-  /** How many of this phase's samples are calls that their callers abandoned. */
   #abandonedSamples = 0;
   /**
    * The sum of the logarithms of this phase's call durations. Logarithms keep a few very long calls
@@ -38,7 +37,6 @@ export class AdaptiveLimit {
   #baselineWaste = 0;
   /** The average logarithm of the call durations in the last baseline phase. */
   #baselineLogDuration = 0;
-  /** The limit at the time of the last baseline phase. */
   #limitAtBaseline = INITIAL_CALL_LIMIT;
   /**
    * How fast calls were when the limit was cut below {@link LOW_CALL_LIMIT}, as the average

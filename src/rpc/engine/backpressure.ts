@@ -41,7 +41,6 @@ export class Backpressure {
     if (request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLargeRequests(1);
   }
 
-  /** Removes the request of a call that has ended, if that request is still queued. */
   remove(call: object): void {
     this.#takeRequest(call);
   }

@@ -19,7 +19,6 @@ export class CallLimit {
    * The clients that were refused and are waiting for a slot, in the order in which they get one.
    */
   readonly #waitingClients: WaitingClient[] = [];
-  /** Clients for which a slot is reserved. */
   readonly #reservedClients = new Set<WaitingClient>();
   /**
    * A waiting client gets a slot while running calls plus reserved slots are below the limit times

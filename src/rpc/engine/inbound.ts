@@ -497,7 +497,6 @@ function unreadBytesOf({ bounds, readIndex }: MessageSegment): number {
   return totalBytes;
 }
 
-/** The offset at which the last message of a segment ends. */
 function endOf({ bounds }: MessageSegment): number {
   return bounds.at(-2) ?? 0;
 }

@@ -353,7 +353,6 @@ export class FrameDecoder {
   }
 }
 
-/** Input that waits while the decoder is paused. */
 interface WaitingInput {
   readonly bytes: Buffer;
   /**

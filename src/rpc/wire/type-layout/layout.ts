@@ -87,13 +87,11 @@ export interface TypeInTable {
 
 /** Everything that two programs must agree on for a method, except its name. */
 export interface MethodSchema {
-  /** One of the four call kinds. */
   readonly kind: string;
   /** The parameters as one object, or an item of the client's stream. */
   readonly request: LayoutType;
   /** `undefined` for a response without a value. */
   readonly response: LayoutType | undefined;
-  /** The service's own error type, if it has one. */
   readonly error: LayoutType | undefined;
   readonly types: LayoutTypes;
 }
@@ -206,7 +204,6 @@ const UNESCAPED_TEXT = /^[^'"\\\p{C}]*$/u;
  */
 const SHAPE_INDEX_PATTERN = /^\d+$/u;
 
-/** Names that need no quotes. */
 const LAYOUT_NAME_PATTERN = /^[A-Za-z_$][\w$]*$/u;
 
 /**
