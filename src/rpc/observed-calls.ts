@@ -94,7 +94,8 @@ function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): P
  */
 const TIMEOUT_FRACTION = 0.9;
 
-interface CallParts {
+/** A call as its caller made it. */
+export interface CallParts {
   readonly method: AnyMethod;
   readonly request: unknown;
   readonly options: CallOptions;

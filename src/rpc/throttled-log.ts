@@ -1,5 +1,5 @@
 import type { Clock, LogFields, Logger } from '../base/interfaces/environment.ts';
-import { keepRecent } from '../base/util/lists.ts';
+import { findOrAdd, keepRecent } from '../base/util/lists.ts';
 import { shorten } from '../base/util/shorten.ts';
 import { callLoggerOf } from './application-logger.ts';
 
@@ -41,8 +41,7 @@ export class ThrottledLog {
   ): void {
     const { clock, logger: sharedLogger } = this.#runtime;
     const logger = isInCallContext ? callLoggerOf(sharedLogger) : sharedLogger;
-    const throttle = this.#throttlesByMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
-    this.#throttlesByMessage.set(message, throttle);
+    const throttle = findOrAdd(this.#throttlesByMessage, message, () => new LogThrottle(clock, LOG_INTERVAL_MS));
     const repeatCount = throttle.take(shorten(key), source && shorten(source));
     if (repeatCount !== undefined)
       logger[level](message, { ...fields(), ...(repeatCount === 0 ? {} : { repeated: repeatCount }) });

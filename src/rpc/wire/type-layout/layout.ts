@@ -97,10 +97,7 @@ export interface MethodSchema {
 }
 
 /** Follows references to their type; `undefined` when there is none. */
-export function resolveReference(
-  type: LayoutType,
-  types: LayoutTypes,
-): Exclude<LayoutType, { kind: 'reference' }> | undefined {
+export function resolveReference(type: LayoutType, types: LayoutTypes): ResolvedType | undefined {
   let currentType: LayoutType | undefined = type;
   for (let steps = 0; currentType?.kind === 'reference'; steps++)
     currentType = steps < MAX_REFERENCE_CHAIN ? types.get(currentType.name) : undefined;
