@@ -237,7 +237,7 @@ class LayoutReader {
 
   type(depth: number): LayoutType {
     if (depth > MAX_LAYOUT_DEPTH) this.#fail(`no more than ${MAX_LAYOUT_DEPTH} levels`);
-    if (this.#consume('#')) return { kind: 'reference', name: this.#nameOrNumber() };
+    if (this.#consume('#')) return { kind: 'reference', name: this.#match(/\d+/uy)?.[0] ?? this.#readName() };
     if (this.#consume('{')) return { kind: 'struct', fields: this.#readFields(depth) };
     if (this.#consume('<')) return this.#readUnion(depth);
     const literal = this.#readLiteral();
@@ -308,10 +308,6 @@ class LayoutReader {
     return quotedName === undefined
       ? (this.#match(NAME_PATTERN)?.[0] ?? this.#fail('a name'))
       : this.#unquote(quotedName);
-  }
-
-  #nameOrNumber(): string {
-    return this.#match(/\d+/uy)?.[0] ?? this.#readName();
   }
 
   #unquote(text: string): string {
