@@ -87,22 +87,17 @@ export interface TypeInTable {
 
 /** Everything that two programs must agree on for a method, except its name. */
 export interface MethodSchema {
-  /** One of the four call kinds. */
   readonly kind: string;
   /** The parameters as one object, or an item of the client's stream. */
   readonly request: LayoutType;
   /** `undefined` for a response without a value. */
   readonly response: LayoutType | undefined;
-  /** The service's own error type, if it has one. */
   readonly error: LayoutType | undefined;
   readonly types: LayoutTypes;
 }
 
 /** Follows references to their type; `undefined` when there is none. */
-export function resolveReference(
-  type: LayoutType,
-  types: LayoutTypes,
-): Exclude<LayoutType, { kind: 'reference' }> | undefined {
+export function resolveReference(type: LayoutType, types: LayoutTypes): ResolvedType | undefined {
   let currentType: LayoutType | undefined = type;
   for (let steps = 0; currentType?.kind === 'reference'; steps++)
     currentType = steps < MAX_REFERENCE_CHAIN ? types.get(currentType.name) : undefined;
@@ -206,7 +201,6 @@ const UNESCAPED_TEXT = /^[^'"\\\p{C}]*$/u;
  */
 const SHAPE_INDEX_PATTERN = /^\d+$/u;
 
-/** Names that need no quotes. */
 const LAYOUT_NAME_PATTERN = /^[A-Za-z_$][\w$]*$/u;
 
 /**
@@ -243,7 +237,7 @@ class LayoutReader {
 
   type(depth: number): LayoutType {
     if (depth > MAX_LAYOUT_DEPTH) this.#fail(`no more than ${MAX_LAYOUT_DEPTH} levels`);
-    if (this.#consume('#')) return { kind: 'reference', name: this.#nameOrNumber() };
+    if (this.#consume('#')) return { kind: 'reference', name: this.#match(/\d+/uy)?.[0] ?? this.#readName() };
     if (this.#consume('{')) return { kind: 'struct', fields: this.#readFields(depth) };
     if (this.#consume('<')) return this.#readUnion(depth);
     const literal = this.#readLiteral();
@@ -314,10 +308,6 @@ class LayoutReader {
     return quotedName === undefined
       ? (this.#match(NAME_PATTERN)?.[0] ?? this.#fail('a name'))
       : this.#unquote(quotedName);
-  }
-
-  #nameOrNumber(): string {
-    return this.#match(/\d+/uy)?.[0] ?? this.#readName();
   }
 
   #unquote(text: string): string {
