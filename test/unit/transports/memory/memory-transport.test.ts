@@ -115,6 +115,26 @@ describe('memory transport', () => {
     assert.deepEqual(hosts.log, ['0 server got x']);
   });
 
+  for (const canBorrow of [true, false])
+    it(`returns a lent buffer ${canBorrow ? 'only after its delayed delivery' : 'never, if the handler keeps it'}`, async () => {
+      const hosts = new TwoHosts({ latencyMs: 10 });
+      const noteAs = (verb) => (bytes) => hosts.note(`${verb} ${bytes}`);
+      const handler = { onData: noteAs('kept'), ...(canBorrow && { onBorrowedData: noteAs('borrowed') }) };
+      let serverEnd: Connection;
+      await hosts.listen({ onConnection: (connection) => (serverEnd = connection) });
+      const lane = (await hosts.connect()).openLane();
+      lane.write(Buffer.from('a'), { onWritten: () => hosts.note('returned') });
+      lane.write(Buffer.from('b'));
+      hosts.clock.advance(50);
+      assert.deepEqual(hosts.log, []);
+      serverEnd.setHandler({ onLane: (other) => other.setHandler(handler), onClose: () => undefined });
+      hosts.clock.advance(0);
+      assert.deepEqual(
+        hosts.log,
+        canBorrow ? ['150 borrowed a', '150 returned', '150 kept b'] : ['150 kept a', '150 kept b'],
+      );
+    });
+
   it('says full at 256 KiB under way and tells of room when they have arrived', async () => {
     const hosts = new TwoHosts({ latencyMs: 10 });
     await hosts.listen({
