@@ -231,6 +231,29 @@ for (const isSecure of [false, true])
       assert.match(failure, /broke off/);
     });
 
+    if (!isSecure)
+      it('are read one part at a time, however long their backlog is', async (t) => {
+        const { call, request, socket } = await (await startServer(t)).start();
+        socket.write(headOf() + chunkOf('a'));
+        await call.next();
+        const { bytesRead } = request.socket;
+        socket.write(chunkOf('b'.repeat(100)).repeat(600) + LAST_CHUNK);
+        const { bytes } = (await call.next()).value;
+        for (let left = 5; left > 0; left--) await nextIteration();
+        assert.ok(request.socket.bytesRead - bytesRead <= 12_288, `${request.socket.bytesRead - bytesRead} bytes`);
+        assert.equal(Buffer.from(bytes) + (await read(call)).text, 'b'.repeat(60_000));
+      });
+
+    if (!isSecure)
+      it('do not limit the reads of a body that is no stream', async (t) => {
+        const { call, request, socket } = await (await startServer(t)).start();
+        const pieces = recordPieces(request);
+        const result = read(call);
+        socket.write(headOf('application/json', 200, 'content-length: 1000000\r\n') + 'x'.repeat(1_000_000));
+        assert.equal((await result).text.length, 1_000_000);
+        assert.ok(pieces.slice(1).some(({ length }) => length > 12_288));
+      });
+
     it('end their call without its reader, if the end came with the last read', async (t) => {
       const { call, socket } = await (await startServer(t)).start();
       socket.write(headOf() + chunksOf('a', 'b') + LAST_CHUNK);

@@ -116,6 +116,19 @@ describe('the stream scheduler of a gateway', () => {
     assert.equal(streams.flatMap(({ writes }) => writes).filter((value) => value === long).length, 200);
   });
 
+  it("holds no full read of a model's stream while that stream waits", async () => {
+    const loop = createLoop();
+    loop.saturate();
+    await loop.step();
+    let readCount = 0;
+    const next = async () => (++readCount <= 5 ? { done: false, value: 'x'.repeat(11_000) } : { done: true });
+    const stream = loop.open({ next });
+    await microtasksDone();
+    assert.deepEqual([readCount, stream.writes.length], [2, 2]);
+    await loop.runUntilIdle();
+    assert.deepEqual([stream.writes.length, stream.end], [5, 'done']);
+  });
+
   it("writes a new stream's first event at once, although other streams are behind", async () => {
     const loop = createLoop();
     loop.saturate();
