@@ -77,7 +77,7 @@ export interface MemoryEndpointOptions {
 }
 
 /**
- * Creates a network in memory.
+ * Creates a network in memory. By default, the send buffer of a lane is as large as on QUIC.
  *
  * @throws RpcError `INVALID_ARGUMENT` for conditions out of range.
  * @example
@@ -85,9 +85,9 @@ export interface MemoryEndpointOptions {
  * const listener = await network.transport({ host: 'a' }).listen({ address: 'a:4000', alpn: 'rpcnet/1', onConnection });
  * network.partition(['a'], ['b']);
  */
-export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwork {
+export function createMemoryNetwork(options: MemoryNetworkOptions, laneBufferBytes = 262_144): MemoryNetwork {
   const { clock, random, ...conditions } = options;
-  const environment = new MemoryEnvironment(clock, random);
+  const environment = new MemoryEnvironment(clock, random, laneBufferBytes);
   environment.setConditions(conditions);
   const nameResolver = new MemoryNames();
   return {

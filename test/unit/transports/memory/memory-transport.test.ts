@@ -135,6 +135,16 @@ describe('memory transport', () => {
       );
     });
 
+  it('says full only at the size of a larger send buffer', async () => {
+    const clock = new FakeClock();
+    const transport = createMemoryNetwork({ clock, random: seededRandom(1) }, 1_000_000).transport();
+    await transport.listen({ address: '127.0.0.1:1', alpn: ALPN, onConnection: () => undefined });
+    const attempt = transport.connect('127.0.0.1:1', { alpn: ALPN });
+    clock.advance(100);
+    const lane = (await attempt).openLane();
+    assert.deepEqual([lane.write(Buffer.alloc(999_999)), lane.write(Buffer.alloc(1))], [true, false]);
+  });
+
   it('says full at 256 KiB under way and tells of room when they have arrived', async () => {
     const hosts = new TwoHosts({ latencyMs: 10 });
     await hosts.listen({
