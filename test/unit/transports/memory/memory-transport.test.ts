@@ -115,6 +115,36 @@ describe('memory transport', () => {
     assert.deepEqual(hosts.log, ['0 server got x']);
   });
 
+  for (const canBorrow of [true, false])
+    it(`returns a lent buffer ${canBorrow ? 'only after its delayed delivery' : 'never, if the handler keeps it'}`, async () => {
+      const hosts = new TwoHosts({ latencyMs: 10 });
+      const noteAs = (verb) => (bytes) => hosts.note(`${verb} ${bytes}`);
+      const handler = { onData: noteAs('kept'), ...(canBorrow && { onBorrowedData: noteAs('borrowed') }) };
+      let serverEnd: Connection;
+      await hosts.listen({ onConnection: (connection) => (serverEnd = connection) });
+      const lane = (await hosts.connect()).openLane();
+      lane.write(Buffer.from('a'), { onWritten: () => hosts.note('returned') });
+      lane.write(Buffer.from('b'));
+      hosts.clock.advance(50);
+      assert.deepEqual(hosts.log, []);
+      serverEnd.setHandler({ onLane: (other) => other.setHandler(handler), onClose: () => undefined });
+      hosts.clock.advance(0);
+      assert.deepEqual(
+        hosts.log,
+        canBorrow ? ['150 borrowed a', '150 returned', '150 kept b'] : ['150 kept a', '150 kept b'],
+      );
+    });
+
+  it('says full only at the size of a larger send buffer', async () => {
+    const clock = new FakeClock();
+    const transport = createMemoryNetwork({ clock, random: seededRandom(1) }, 1_000_000).transport();
+    await transport.listen({ address: '127.0.0.1:1', alpn: ALPN, onConnection: () => undefined });
+    const attempt = transport.connect('127.0.0.1:1', { alpn: ALPN });
+    clock.advance(100);
+    const lane = (await attempt).openLane();
+    assert.deepEqual([lane.write(Buffer.alloc(999_999)), lane.write(Buffer.alloc(1))], [true, false]);
+  });
+
   it('says full at 256 KiB under way and tells of room when they have arrived', async () => {
     const hosts = new TwoHosts({ latencyMs: 10 });
     await hosts.listen({
