@@ -368,7 +368,6 @@ function declaredNames(statement: Statement): readonly string[] {
   return nodes.flatMap((node) => ('id' in node && node.id ? boundNames(node.id) : []));
 }
 
-/** The names that an identifier or a destructuring pattern declares. */
 function boundNames(node: Node | null): readonly string[] {
   if (node?.type === 'ObjectPattern')
     return node.properties.flatMap((one) => boundNames(one.type === 'Property' ? one.value : one));

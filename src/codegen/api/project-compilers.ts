@@ -29,7 +29,6 @@ export function withCompilers<TOptions extends FileSetOptions, T>(
 }
 
 interface CompilerSources extends FileSetOptions {
-  /** The folder of the generated code. */
   readonly output: string;
 }
 

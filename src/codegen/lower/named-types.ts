@@ -29,7 +29,6 @@ interface Instantiation {
 export class NamedTypes {
   readonly #lowering: Lowering;
   readonly #instances = new Map<Declaration, Map<string, Instantiation>>();
-  /** The shapes of recursive aliases that are still being lowered. */
   readonly #unfinishedShapes = new Set<Shape>();
   readonly #valueTypes = new Map<Constant | Declaration, TypeModel | undefined>();
 

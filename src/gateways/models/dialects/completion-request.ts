@@ -35,7 +35,6 @@ export class CompletionRequest {
     this.#minTokenFields = positiveFields(MIN_TOKEN_FIELDS);
   }
 
-  /** Whether this number of generated tokens reaches the client's `max_tokens`. */
   reachesMaxTokens(tokens: number): boolean {
     return this.#maxTokenFields.some(([, limit]) => limit <= tokens);
   }

@@ -20,7 +20,6 @@ export class JsonBody {
    * items of `messages`.
    */
   readonly #commaOffsets: number[] = [];
-  /** The offset of the object's closing brace. */
   #closingBraceOffset = 0;
 
   /** @throws RpcError `INVALID_ARGUMENT` for nesting past the limit */

@@ -31,7 +31,6 @@ export class SilentServerFailover {
   readonly #registry: WorkerRegistry;
   readonly #clock: Clock;
   readonly #stallMs: number;
-  /** The running requests, each with its start time. */
   readonly #startTimeByRequest = new Map<RunningRequest, number>();
   /**
    * For each silent server, by node id, the time since which the server is known to have sent

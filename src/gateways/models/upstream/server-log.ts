@@ -19,7 +19,6 @@ import { API_KEY_ADVICE } from './server-watch.ts';
 export class ServerLog {
   readonly #logger: Logger;
   readonly #isResumeEnabled: boolean;
-  /** The state that was last logged for each worker, by node id. */
   readonly #loggedStates = new Map<string, string>();
   /**
    * The names of the servers that have already caused a warning that they may not support
