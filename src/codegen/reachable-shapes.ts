@@ -65,10 +65,7 @@ export function recursiveShapes(shapes: readonly Shape[]): ReadonlySet<Shape> {
   const groupedShapes = new Set<Shape>();
   for (const shape of postOrder.reverse()) {
     const stronglyConnectedShapes = depthFirstPostOrder(shape, containersByShape, groupedShapes);
-    if (
-      stronglyConnectedShapes.length > 1 ||
-      (stronglyConnectedShapes.length === 1 && partsByShape.get(shape)?.has(shape) === true)
-    )
+    if (stronglyConnectedShapes.length > 1 || partsByShape.get(shape)?.has(shape) === true)
       for (const member of stronglyConnectedShapes) shapesInCycles.add(member);
   }
   return shapesInCycles;

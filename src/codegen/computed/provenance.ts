@@ -1,3 +1,4 @@
+import { findOrAdd } from '../../base/util/lists.ts';
 import { docCommentBefore } from '../doc-comments.ts';
 import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
 import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from './source-summary.ts';
@@ -38,9 +39,7 @@ export class Provenance {
       for (const reference of references) summaries.add(summarizer.of(reference));
       for (const property of properties) {
         summaries.add(property.value);
-        const sameNameProperties = this.#propertiesByName.get(property.name);
-        if (sameNameProperties === undefined) this.#propertiesByName.set(property.name, [property]);
-        else sameNameProperties.push(property);
+        findOrAdd(this.#propertiesByName, property.name, () => []).push(property);
       }
     }
     this.summaries = summaries;

@@ -54,10 +54,6 @@ export class LockSet {
     }
   }
 
-  /**
-   * Applies the layout from the lock files to a service, and warns if one of its enums was
-   * renumbered.
-   */
   apply(service: ServiceModel): LockedService {
     const { name, at } = service;
     const lockFiles = [this.#lockFiles.get(at.file.path), ...this.#lockFiles.values()];

@@ -19,7 +19,8 @@ export class NumberedTypes {
   }
 
   type(type: LayoutType): LayoutType {
-    return renameReferences(type, (name) => String(this.#typeNumberOf(name)));
+    const numbers = this.#numbersByName;
+    return renameReferences(type, (name) => String(findOrAdd(numbers, name, () => numbers.size)));
   }
 
   /**
@@ -33,9 +34,5 @@ export class NumberedTypes {
       layoutTexts.push(type === undefined ? '{}' : layoutText(this.type(type)));
     }
     return layoutTexts;
-  }
-
-  #typeNumberOf(name: string): number {
-    return findOrAdd(this.#numbersByName, name, () => this.#numbersByName.size);
   }
 }

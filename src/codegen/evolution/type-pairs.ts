@@ -45,9 +45,6 @@ export class TypePairs {
     this.#findPlaces();
   }
 
-  /**
-   * Returns the place in the lock file of an object type, or of the first known use of an alias.
-   */
   placeOf(type: Shape | AliasModel): Place | undefined {
     return this.#lockPlaces.get(type);
   }

@@ -1,4 +1,5 @@
 import type { TSIntersectionType, TSType, TSUnionType } from 'oxc-parser';
+import { findOrAdd } from '../../base/util/lists.ts';
 import {
   type Field,
   type LiteralValue,
@@ -56,10 +57,8 @@ export function unionOf(
   const [hasNull, hasUndefined] = [allMembers.includes(NULL_TYPE), allMembers.includes(UNDEFINED_TYPE)];
   /** The members, indexed by type key so that equal types appear only once. */
   const members = new Map<string, TypeModel>();
-  for (const member of allMembers.filter((type) => type !== NULL_TYPE && type !== UNDEFINED_TYPE)) {
-    const key = lowering.keys.keyOf(member);
-    if (!members.has(key)) members.set(key, member);
-  }
+  for (const member of allMembers.filter((type) => type !== NULL_TYPE && type !== UNDEFINED_TYPE))
+    findOrAdd(members, lowering.keys.keyOf(member), () => member);
   if (members.size === 0 && !hasNull)
     return lowering.refuse(
       node,

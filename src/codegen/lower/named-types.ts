@@ -1,4 +1,5 @@
 import type { TSType, TSTypeAliasDeclaration } from 'oxc-parser';
+import { findOrAdd } from '../../base/util/lists.ts';
 import { type Constant, type Declaration, rangeOf } from '../definition-files.ts';
 import { docCommentBefore } from '../doc-comments.ts';
 import { toPascalCase } from '../identifiers.ts';
@@ -42,8 +43,7 @@ export class NamedTypes {
    */
   instantiate(declaration: Declaration, typeArguments: readonly TypeModel[], at: TypeAt): TypeModel | undefined {
     const { keys } = this.#lowering;
-    const instances = this.#instances.get(declaration) ?? new Map<string, Instantiation>();
-    this.#instances.set(declaration, instances);
+    const instances = findOrAdd(this.#instances, declaration, () => new Map());
     const key = typeArguments.map((type) => keys.keyOf(type)).join(' ');
     const knownInstance = instances.get(key);
     if (knownInstance !== undefined)
@@ -71,9 +71,7 @@ export class NamedTypes {
     if ((typeSyntax.type as string) === UNEVALUATED_NODE_TYPE)
       return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED_NODE_TYPE] as TypeRefusal);
     const inlineName = toPascalCase((node.id as { readonly name: string }).name);
-    if (!this.#valueTypes.has(value))
-      this.#valueTypes.set(value, this.#lowering.lower(typeSyntax, { scope, inlineName }));
-    return this.#valueTypes.get(value);
+    return findOrAdd(this.#valueTypes, value, () => this.#lowering.lower(typeSyntax, { scope, inlineName }));
   }
 
   #readDeclaration({ node, file, statementStart }: Declaration, place: Instantiation['place']): TypeModel | undefined {
@@ -91,9 +89,6 @@ export class NamedTypes {
       : aliasOf(place.naming, targetType);
   }
 
-  /**
-   * Returns a placeholder shape for an alias that is referenced while it is still being lowered.
-   */
   #recursiveTypeOf(instance: Instantiation): TypeModel {
     const { place } = instance;
     const { shapes } = this.#lowering;

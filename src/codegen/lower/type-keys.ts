@@ -25,12 +25,10 @@ export class TypeKeys {
   depthOf(type: TypeModel): number {
     const unwrappedType = unwrapAlias(type);
     const node = unwrappedType.kind === 'shape' ? unwrappedType.shape : unwrappedType;
-    const cachedDepth = this.#depthCache.get(node);
-    if (cachedDepth !== undefined) return cachedDepth;
-    const parts = partsWithin(unwrappedType);
-    const depth = parts.length === 0 ? 0 : 1 + this.deepest(parts);
-    this.#depthCache.set(node, depth);
-    return depth;
+    return findOrAdd(this.#depthCache, node, () => {
+      const parts = partsWithin(unwrappedType);
+      return parts.length === 0 ? 0 : 1 + this.deepest(parts);
+    });
   }
 
   /**
@@ -39,11 +37,8 @@ export class TypeKeys {
   sizeOf(type: TypeModel): number {
     const unwrappedType = unwrapAlias(type);
     const node = unwrappedType.kind === 'shape' ? unwrappedType.shape : unwrappedType;
-    const cachedPartCount = this.#partCountCache.get(node);
-    if (cachedPartCount !== undefined) return cachedPartCount;
-    const partCount = partsWithin(unwrappedType).reduce((sum, part) => sum + this.sizeOf(part), 1);
-    this.#partCountCache.set(node, partCount);
-    return partCount;
+    const countParts = (): number => partsWithin(unwrappedType).reduce((sum, part) => sum + this.sizeOf(part), 1);
+    return findOrAdd(this.#partCountCache, node, countParts);
   }
 
   deepest(types: readonly TypeModel[]): number {

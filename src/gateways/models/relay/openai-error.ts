@@ -82,15 +82,10 @@ export function toErrorBody(status: number, text: string): string {
   const body = parseJson(text);
   if (isObject(body) && isObject(body.error) && typeof body.error.message === 'string') return text;
   const serverMessage = isObject(body) ? (body.error ?? body.message ?? body.detail) : undefined;
-  const detail =
-    serverMessage === undefined
-      ? text.trim()
-      : typeof serverMessage === 'string'
-        ? serverMessage
-        : JSON.stringify(serverMessage);
+  const detail = typeof serverMessage === 'string' ? serverMessage : JSON.stringify(serverMessage);
   const message =
     serverMessage === undefined
-      ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED_LENGTH)}`
+      ? `The model server responded with ${status}: ${text.trim().slice(0, MAX_QUOTED_LENGTH)}`
       : detail;
   return JSON.stringify({ error: { message, type: errorTypeOf(status), param: null, code: 'server_response' } });
 }

@@ -20,10 +20,6 @@ export class ServerLog {
   readonly #logger: Logger;
   readonly #isResumeEnabled: boolean;
   readonly #loggedStates = new Map<string, string>();
-  /**
-   * The names of the servers that have already caused a warning that they may not support
-   * `--resume`.
-   */
   readonly #warnedServers = new Map<string, true>();
 
   constructor(logger: Logger, resumes: boolean) {
@@ -44,13 +40,10 @@ export class ServerLog {
     // A pool from `createPool` forgets its workers while it is idle. Those workers are still
     // running, so nothing is logged.
     if (event.kind === 'workerLeft' && event.reason === 'forgotten') return;
+    const fields = logFieldsOf(worker);
     if (event.kind === 'workerLeft')
-      this.#logger.info('a server is gone', { ...logFieldsOf(worker), reason: 'its sidecar has shut down' });
-    else
-      this.#logger.warn('a server is gone', {
-        ...logFieldsOf(worker),
-        reason: 'its sidecar or its machine does not respond',
-      });
+      this.#logger.info('a server is gone', { ...fields, reason: 'its sidecar has shut down' });
+    else this.#logger.warn('a server is gone', { ...fields, reason: 'its sidecar or its machine does not respond' });
   }
 
   #logState(worker: Worker): void {
