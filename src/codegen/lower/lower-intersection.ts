@@ -2,6 +2,7 @@ import type { TSIntersectionType } from 'oxc-parser';
 import { toPascalCase } from '../identifiers.ts';
 import {
   type Field,
+  isScalar,
   type LiteralValue,
   MAX_UNION_MEMBERS,
   type ShapeBody,
@@ -61,7 +62,7 @@ function intersect(lowering: Lowering, [left, right]: Pair<TypeModel>, at: TypeA
 
 function intersectMembers(lowering: Lowering, pair: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (pair.includes(UNDEFINED_TYPE))
-    return pair.every((type) => type === UNDEFINED_TYPE || isJson(type)) ? UNDEFINED_TYPE : undefined;
+    return pair.every((type) => type === UNDEFINED_TYPE || isScalar(type, 'json')) ? UNDEFINED_TYPE : undefined;
   if (lowering.keys.keyOf(pair[0]) === lowering.keys.keyOf(pair[1])) return pair[0];
   // A recursive type leads to the same pair again. The key then finds the existing shape, which
   // ends the recursion.
@@ -70,9 +71,8 @@ function intersectMembers(lowering: Lowering, pair: Pair<TypeModel>, at: TypeAt)
   // Put the wider type second, so that each combination below has to be handled only once.
   const [narrowType, wideType] = generalityOf(pair[0]) <= generalityOf(pair[1]) ? pair : [pair[1], pair[0]];
   const [narrowUnwrapped, wideUnwrapped] = [unwrapAlias(narrowType), unwrapAlias(wideType)];
-  if (isJson(wideUnwrapped)) return narrowType;
-  if (isObjectType(wideUnwrapped))
-    return narrowUnwrapped.kind === 'scalar' && narrowUnwrapped.scalar === 'null' ? undefined : narrowType;
+  if (isScalar(wideUnwrapped, 'json')) return narrowType;
+  if (isObjectType(wideUnwrapped)) return isScalar(narrowType, 'null') ? undefined : narrowType;
   if (narrowUnwrapped.kind === 'literals') {
     const commonLiterals = narrowUnwrapped.values.filter((value) => holdsLiteral(wideUnwrapped, value));
     return commonLiterals.length === 0 ? undefined : { kind: 'literals', values: commonLiterals };
@@ -95,16 +95,11 @@ function intersectMembers(lowering: Lowering, pair: Pair<TypeModel>, at: TypeAt)
 
 function generalityOf(type: TypeModel): number {
   const unwrappedType = unwrapAlias(type);
-  if (isJson(unwrappedType)) return 5;
+  if (isScalar(unwrappedType, 'json')) return 5;
   if (isObjectType(unwrappedType)) return 4;
   if (unwrappedType.kind === 'scalar' && (unwrappedType.scalar === 'number' || unwrappedType.scalar === 'bigint'))
     return 3;
   return unwrappedType.kind === 'literals' ? 0 : unwrappedType.kind === 'limited' ? 1 : 2;
-}
-
-function isJson(type: TypeModel): boolean {
-  const unwrappedType = unwrapAlias(type);
-  return unwrappedType.kind === 'scalar' && unwrappedType.scalar === 'json';
 }
 
 function holdsLiteral(type: TypeModel, value: LiteralValue): boolean {

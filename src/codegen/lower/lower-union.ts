@@ -2,6 +2,7 @@ import type { TSIntersectionType, TSType, TSUnionType } from 'oxc-parser';
 import { findOrAdd } from '../../base/util/lists.ts';
 import {
   type Field,
+  isScalar,
   type LiteralValue,
   MAX_UNION_MEMBERS,
   type Shape,
@@ -68,10 +69,8 @@ export function unionOf(
   const innerPlace = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
   const mergedType =
     members.size === 0 ? NULL_TYPE : mergeMembers(lowering, [...members.values()], { node, place: innerPlace });
-  const unwrappedType = unwrapAlias(mergedType);
   // A JSON value can already be null, so it needs no `nullableType` wrapper.
-  const holdsNull =
-    unwrappedType.kind === 'scalar' && (unwrappedType.scalar === 'json' || unwrappedType.scalar === 'null');
+  const holdsNull = isScalar(mergedType, 'json') || isScalar(mergedType, 'null');
   const nullableType: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: mergedType } : mergedType;
   return hasUndefined ? { kind: 'undefinable', inner: nullableType } : nullableType;
 }
