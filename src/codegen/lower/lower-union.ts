@@ -1,6 +1,8 @@
 import type { TSIntersectionType, TSType, TSUnionType } from 'oxc-parser';
+import { findOrAdd } from '../../base/util/lists.ts';
 import {
   type Field,
+  isScalar,
   type LiteralValue,
   MAX_UNION_MEMBERS,
   type Shape,
@@ -56,10 +58,8 @@ export function unionOf(
   const [hasNull, hasUndefined] = [allMembers.includes(NULL_TYPE), allMembers.includes(UNDEFINED_TYPE)];
   /** The members, indexed by type key so that equal types appear only once. */
   const members = new Map<string, TypeModel>();
-  for (const member of allMembers.filter((type) => type !== NULL_TYPE && type !== UNDEFINED_TYPE)) {
-    const key = lowering.keys.keyOf(member);
-    if (!members.has(key)) members.set(key, member);
-  }
+  for (const member of allMembers.filter((type) => type !== NULL_TYPE && type !== UNDEFINED_TYPE))
+    findOrAdd(members, lowering.keys.keyOf(member), () => member);
   if (members.size === 0 && !hasNull)
     return lowering.refuse(
       node,
@@ -69,10 +69,8 @@ export function unionOf(
   const innerPlace = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
   const mergedType =
     members.size === 0 ? NULL_TYPE : mergeMembers(lowering, [...members.values()], { node, place: innerPlace });
-  const unwrappedType = unwrapAlias(mergedType);
   // A JSON value can already be null, so it needs no `nullableType` wrapper.
-  const holdsNull =
-    unwrappedType.kind === 'scalar' && (unwrappedType.scalar === 'json' || unwrappedType.scalar === 'null');
+  const holdsNull = isScalar(mergedType, 'json') || isScalar(mergedType, 'null');
   const nullableType: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: mergedType } : mergedType;
   return hasUndefined ? { kind: 'undefinable', inner: nullableType } : nullableType;
 }
