@@ -20,7 +20,8 @@ for (const clientAuth of ['none', 'require'] as const) {
     it('makes large requests wait for its handlers', async () => {
       const { serve, client, outcomes, sleep, peak } = await start({ clientAuth });
       serve(CALL, () => sleep(100).then(() => EMPTY));
-      assert.deepEqual(await outcomes(times(40, () => client.unary(CALL, MEGABYTE))), { ok: 40 });
+      const request = new Uint8Array(2_000_000);
+      assert.deepEqual(await outcomes(times(40, () => client.unary(CALL, request))), { ok: 40 });
       assert.ok(peak() > LIMIT && peak() < 2 * LIMIT, `${peak()} bytes`);
     });
 
