@@ -56,6 +56,7 @@ describe("the chunks of a file at a gateway's own service", () => {
 
 describe('an event of a streamed response', () => {
   it('is freed after its write, even if the promise that brought it lives on', async (t) => {
+    if (process.versions.node.startsWith('22.0.')) return t.skip('a socket of Node.js 22.0 keeps its last write');
     const read = Promise.resolve({ done: false, value: Buffer.alloc(20_000, 'x') });
     const event = await read.then(({ value }) => new WeakRef(value));
     const reads = [read, Promise.resolve({ done: true })].values();
