@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { RpcError } from '../base/errors/rpc-error.ts';
 import { ByteReader } from '../base/util/byte-reader.ts';
-import { ByteWriter } from '../base/util/byte-writer.ts';
+import { releaseWriter, takeWriter } from './sent-request.ts';
 import { type Metadata, type MetadataValue, NO_METADATA } from './wire/metadata.ts';
 import { readAny, writeAny } from './wire/values/any.ts';
 import { toEncodeError } from './wire/values/mismatch.ts';
@@ -29,11 +29,15 @@ type CallIdentity = { readonly tenant?: string | number | bigint; readonly user?
 export function withIdentity(metadata: Metadata, { tenant, user }: CallIdentity): Metadata {
   const hasEntry = metadata !== NO_METADATA && (metadata?.[TENANT_KEY] ?? metadata?.[USER_KEY]) !== undefined;
   if (tenant === undefined && user === undefined && !hasEntry) return metadata;
-  const { [TENANT_KEY]: _tenant, [USER_KEY]: _user, ...sent }: Record<string, MetadataValue> = metadata ?? NO_METADATA;
+  const sent = metadata === NO_METADATA ? {} : withoutIdentity(metadata ?? NO_METADATA);
   const name = sentTenant(tenant);
   if (name !== '') sent[TENANT_KEY] = Buffer.from(name);
   if (user) sent[USER_KEY] = encodeUser(user);
   return sent;
+}
+
+function withoutIdentity({ [TENANT_KEY]: _, [USER_KEY]: __, ...others }: Metadata): Record<string, MetadataValue> {
+  return others;
 }
 
 /** Returns the options that pass on the tenant and user of a served call, if it has either. */
@@ -52,7 +56,7 @@ export function receivedTenant({ [TENANT_KEY]: bytes }: Metadata): string | unde
 export function receivedUser({ [USER_KEY]: bytes }: Metadata): User | undefined {
   try {
     // The bytes are copied, because decoded byte arrays may be views that the program then changes.
-    return typeof bytes === 'object' ? (readAny(new ByteReader(Buffer.from(bytes))) as User) : undefined;
+    return typeof bytes === 'object' ? decodeUser(Buffer.from(bytes)) : undefined;
   } catch (error) {
     throw new RpcError('INVALID_ARGUMENT', `The user of the call is malformed: ${RpcError.from(error).message}`);
   }
@@ -71,21 +75,27 @@ export function sentTenant(tenant: CallIdentity['tenant']): string {
 /** Returns a deep copy of a user. An invalid user is left for the call to refuse. */
 export function copyUser(user: User): User {
   try {
-    return receivedUser({ [USER_KEY]: encodeUser(user) }) as User;
+    return decodeUser(encodeUser(user));
   } catch {
     return user;
   }
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for a user that cannot be sent, such as a class instance */
-export function encodeUser(user: User): Uint8Array {
-  const writer = new ByteWriter(128);
+export function encodeUser(user: User): Buffer {
+  const writer = takeWriter();
   try {
     writeAny(writer, user);
+    return Buffer.from(writer.view());
   } catch (error) {
     throw toEncodeError('a call', 'user', error);
+  } finally {
+    releaseWriter(writer);
   }
-  return writer.view();
+}
+
+export function decodeUser(bytes: Buffer): User {
+  return readAny(new ByteReader(bytes)) as User;
 }
 
 const TENANT_KEY = 'rpcnet-tenant';

@@ -36,16 +36,25 @@ type PassingCall = InterceptedCall & { [FORWARDED_CALLS]?: ForwardedCalls };
 
 type MapError = (error: unknown) => unknown;
 
-async function mapFailures(call: InterceptedCall, run: Next, map: MapError): Promise<unknown> {
-  const { method } = call;
-  try {
-    const response = await run(call);
-    if (!streamsResponses(method) || !isStream(response)) return response;
+function mapFailures(call: InterceptedCall, run: Next, map: MapError): Promise<unknown> {
+  const mapStream = (response: unknown): unknown => {
+    if (!isStream(response)) return response;
     const mappedStream = response instanceof MappedErrors ? response : new MappedErrors(response);
     mappedStream.maps.push(map);
     return mappedStream;
-  } catch (error) {
+  };
+  // This runs twice for each interceptor, and an async function would allocate three times as much.
+  return promiseOf(run, call).then(streamsResponses(call.method) ? mapStream : undefined, (error) => {
     throw map(error);
+  });
+}
+
+/** Runs a step of the chain. If the step throws synchronously, the result is a rejected promise. */
+export function promiseOf(run: Next, call: InterceptedCall): Promise<unknown> {
+  try {
+    return Promise.resolve(run(call));
+  } catch (error) {
+    return Promise.reject(error);
   }
 }
 

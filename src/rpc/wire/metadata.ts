@@ -69,9 +69,7 @@ export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_
     throw new MalformedBytesError(`metadata has ${pairCount} pairs, the limit is ${MAX_METADATA_PAIRS}`);
   const metadata: Record<string, MetadataValue> = Object.create(null) as Record<string, MetadataValue>;
   for (let i = 0; i < pairCount; i++) {
-    const key = reader.readString();
-    if (!KEY_PATTERN.test(key))
-      throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
+    const key = readKey(reader);
     if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
     setEntry(metadata, key, readValue(reader));
   }
@@ -101,6 +99,29 @@ export function checkMetadata(metadata: Metadata, maxBytes: number): void {
   }
   if (totalBytes > maxBytes) throw tooLargeError(totalBytes, maxBytes);
 }
+
+/** Most calls repeat the keys of earlier ones, and V8 is slow to look up a new string as a name. */
+function readKey(reader: ByteReader): string {
+  const { bytes, position } = reader;
+  const length = bytes[position] as number;
+  const slot = (length + 8 * (bytes[position + length] as number)) & 63;
+  const recentKey = RECENT_KEYS[slot] ?? '';
+  let equalBytes = 0;
+  while (equalBytes < recentKey.length && recentKey.charCodeAt(equalBytes) === bytes[position + 1 + equalBytes])
+    equalBytes++;
+  if (length > 0 && length === recentKey.length && length === equalBytes) {
+    reader.skip(1 + length);
+    return recentKey;
+  }
+  const key = reader.readString();
+  if (!KEY_PATTERN.test(key))
+    throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
+  // The length of a longer key takes two bytes.
+  if (key.length < 128) RECENT_KEYS[slot] = key;
+  return key;
+}
+
+const RECENT_KEYS = new Array<string>(64).fill('');
 
 function readValue(reader: ByteReader): MetadataValue {
   const valueKind = reader.readUint8();
