@@ -1,8 +1,8 @@
 /** Makes many streams of one item, and prints how many bytes each has left in the old generation of the heap. */
-import { GCProfiler, getHeapSpaceStatistics } from 'node:v8';
 import { type JoinOptions, joinCluster } from '../../src/cluster.ts';
 import { Client, rawMethod } from '../../src/index.ts';
 import { scenarioInput } from './child-scenario.ts';
+import { promotedBytes } from './old-generation.ts';
 
 const { identity, through } = scenarioInput() as Required<Pick<JoinOptions, 'identity'>> & {
   through: 'a client' | 'a pool';
@@ -32,22 +32,5 @@ async function readStreams(count: number): Promise<void> {
   await Promise.all(Array.from({ length: 64 }, read));
 }
 
-function oldBytes(): number {
-  return getHeapSpaceStatistics().find((space) => space.space_name === 'old_space')?.space_used_size ?? Number.NaN;
-}
-
-// Compiled code and its feedback stay too, so they must be there first.
-await readStreams(STREAMS);
-const profiler = new GCProfiler();
-profiler.start();
-const before = oldBytes();
-await readStreams(STREAMS);
-let grown = oldBytes() - before;
-for (const { beforeGC, afterGC } of profiler.stop().statistics) {
-  const [from = 0, to = 0] = [beforeGC, afterGC].map(
-    (heap) => heap.heapSpaceStatistics.find((space) => space.spaceName === 'old_space')?.spaceUsedSize,
-  );
-  grown += Math.max(0, from - to);
-}
-console.log(Math.round(grown / STREAMS));
+console.log(Math.round((await promotedBytes(() => readStreams(STREAMS))) / STREAMS));
 process.exit();

@@ -193,6 +193,15 @@ describe('the record of a job', TOGETHER, () => {
     }
   });
 
+  it('is neither listed nor watched with a misspelt option, which would repeat what was read', LIMITED, async (t) => {
+    const jobs = (await startScene(t)).jobs('charge');
+    const { id } = await jobs.submit({ name: 'a' }, ACME);
+    const refusal = (name) => ({ code: 'INVALID_ARGUMENT', message: new RegExp(`^Unknown option \`${name}\``) });
+    await assert.rejects(jobs.list({ ...ACME, cursor: id }), refusal('cursor'));
+    await assert.rejects(jobs.watch(id, { ...ACME, form: 2 }).next(), refusal('form'));
+    await assert.rejects(jobs.result(id, { ...ACME, timeout: 1 }), refusal('timeout'));
+  });
+
   it('is listed newest first, in pages of 100', LIMITED, async (t) => {
     const scene = await startScene(t);
     const jobs = scene.jobs('charge');
