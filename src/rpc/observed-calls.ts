@@ -116,11 +116,8 @@ export class ObservedUnaryCall extends UnaryCall {
   override onSettled(error: RpcError | undefined): void {
     // Reading the clock is the main cost of counting a call. So a successful call uses the time of
     // the connection's last input, which is when the response arrived.
-    this.#observation.end(
-      error,
-      undefined,
-      error === undefined ? this.owner?.connection.liveness.lastInputAt : undefined,
-    );
+    const endedAt = error === undefined ? this.owner?.connection.liveness.lastInputAt : undefined;
+    this.#observation.end(error, undefined, endedAt);
   }
 }
 

@@ -8,7 +8,7 @@ describe('a call of the built package', () => {
     const { ca, node } = await createDevelopmentCertificates();
     const child = startScenario('queued-calls-process.ts', { cert: node.cert, key: node.key, ca: ca.cert });
     const bytes = await child.nextMessage(180_000).finally(() => child.process.kill());
-    // All objects of a waiting call take about 3 KB. Those of the calls that wait during a minor collection move to the old generation.
-    assert.ok(bytes <= 1_000, `${bytes} bytes of each call have moved to the old generation`);
+    // All objects of a waiting call take over a kilobyte. Those of the calls that wait during a minor collection move to the old generation.
+    assert.ok(bytes <= 300, `${bytes} bytes of each call have moved to the old generation`);
   });
 });
