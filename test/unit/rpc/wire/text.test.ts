@@ -28,7 +28,8 @@ describe('text', () => {
 
   test('keeps byte order marks and halves when it is long, and is still validated', () => {
     const long = `\ufeff${'é'.repeat(40_000)}\ufffd`;
-    for (const text of [long, 'a'.repeat(70_000), 'aé中😀'.repeat(7_000), `${long}\ud83c${long}`]) {
+    const ascii = 'a'.repeat(70_000);
+    for (const text of [long, ascii, ascii + long, 'aé中😀'.repeat(7_000), `${long}\ud83c${long}`]) {
       const bytes = write([text]);
       assert.equal(readText(new ByteReader(bytes)), text);
       assert.throws(() => readText(new ByteReader(bytes.fill(0xff, 100, 101))), /not UTF-8/);
@@ -36,16 +37,18 @@ describe('text', () => {
   });
 
   test('is refused when it is long and has an overlong, cut or too high character', () => {
+    // The beginning of a long text decides how it is decoded.
     for (const ending of [
       [0xc0, 0x80],
       [0xe4, 0xb8],
       [0xf4, 0x90, 0x80, 0x80],
       [0xed, 0xa0, 0xbc, 0xed, 0xbe, 0x89],
-    ]) {
-      const bytes = write(['a'.repeat(70_000)]);
-      bytes.set(ending, bytes.length - ending.length);
-      assert.throws(() => readText(new ByteReader(bytes)), /not UTF-8/);
-    }
+    ])
+      for (const beginning of ['a', 'é']) {
+        const bytes = write([beginning.padEnd(70_000, 'a')]);
+        bytes.set(ending, bytes.length - ending.length);
+        assert.throws(() => readText(new ByteReader(bytes)), /not UTF-8/);
+      }
   });
 
   test('arrives as it was, whatever is before and after it', () => {
