@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, Server, stream, threaded } from '../../../src/index.ts';
+import { withJobId } from '../../../src/rpc/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { callers } from '../../support/threaded/who-calls.ts';
 
@@ -64,6 +65,27 @@ describe('a login over real sockets', () => {
     const headers = { 'content-type': 'application/json' };
     const response = await gateway.fetch(new Request('http://gateway/who', { method: 'POST', headers }));
     assert.deepEqual(await response.json(), ['acme', ADA.user, 'acme', ADA.user]);
+  });
+});
+
+describe("a job's id in a worker thread", () => {
+  async function callThread(t, settings) {
+    const service = threaded(callers, new URL('../../support/threaded/who-calls.ts', import.meta.url));
+    const gateway = new HttpGateway(service, { forwardHeaders: ['rpcnet-job'] });
+    gateway.route('/job', callers.methods.job, settings);
+    t.after(() => gateway.close());
+    const headers = { 'content-type': 'application/json', 'rpcnet-job': 'from-a-page' };
+    const response = await gateway.fetch(new Request('http://gateway/job', { method: 'POST', headers }));
+    return response.json();
+  }
+
+  it('reaches the handler, and is not in its metadata', async (t) => {
+    const options = () => ({ metadata: withJobId(undefined, 'job-1') });
+    assert.deepEqual(await callThread(t, { options }), ['job-1', []]);
+  });
+
+  it('cannot be set by a forwarded header', async (t) => {
+    assert.deepEqual(await callThread(t, {}), [null, ['rpcnet-job']]);
   });
 });
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { defineService } from '../../../src/index.ts';
 
-export const callers = defineService('Callers', { who: { output: z.unknown() } });
+export const callers = defineService('Callers', { who: { output: z.unknown() }, job: { output: z.unknown() } });
 
 export default callers.implement({
   /** Returns the tenant and user of the call, and those that an inner call would inherit. */
@@ -9,4 +9,6 @@ export default callers.implement({
     const { tenant, user } = context.callOptions();
     return [context.tenant, context.user, tenant, user];
   },
+  /** Returns the id of the call's job, and the keys of the metadata that it could pass on. */
+  job: (context) => [context.jobId ?? null, Object.keys(context.metadata)],
 });

@@ -3,10 +3,11 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { joinCluster } from '../../../src/cluster.ts';
 import { batched, Client, defineService, intercept, Server } from '../../../src/index.ts';
+import { withJobId } from '../../../src/rpc/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const method = { input: z.unknown(), output: z.unknown() };
-const callers = defineService('Callers', { who: method, relay: method, batch: method });
+const callers = defineService('Callers', { who: method, relay: method, forward: method, batch: method });
 const ada = { id: 'ada', since: new Date(0), roles: ['editor'] };
 
 for (const kind of ['a client', 'a pool', 'an intercepted client'])
@@ -71,7 +72,46 @@ for (const kind of ['a client', 'a pool', 'an intercepted client'])
     });
   });
 
+for (const kind of ['a client', 'a pool', 'an intercepted client'])
+  describe(`the job's id of a call through ${kind}`, () => {
+    const jobIdOf = (context) => context.jobId;
+    const metadata = withJobId({ color: 'red' }, 'job-1');
+
+    it('reaches the handler', async () => {
+      const { call } = await start(kind, [], jobIdOf);
+      assert.equal(await call('who', { metadata, tenant: 'acme', priority: 1 }), 'job-1');
+      assert.equal(await call('who', {}), undefined);
+    });
+
+    it('stays with each call of a batch', async () => {
+      const { network, client } = await start(kind, [], jobIdOf);
+      const calls = ['a', 'b'].map((id) => client.batch(0, { metadata: { 'rpcnet-job': Buffer.from(id) } }));
+      assert.deepEqual(await network.run(Promise.all(calls)), ['a', 'b']);
+    });
+
+    it('cannot be set by text', async () => {
+      const { call } = await start(kind, [], jobIdOf);
+      assert.equal(await call('who', { metadata: { 'rpcnet-job': 'job-1' } }), undefined);
+    });
+
+    it('is not inherited through callOptions()', async () => {
+      const { call } = await start(kind, [], jobIdOf);
+      assert.equal(await call('relay', { metadata }), undefined);
+    });
+
+    it('is not passed on with the rest of the metadata', async () => {
+      const { call } = await start(kind, [], (context) => [context.jobId, context.metadata.color]);
+      assert.deepEqual(await call('forward', { metadata }), [undefined, 'red']);
+    });
+  });
+
 describe("a server's interceptor", () => {
+  it("sees a job's id in the context, and not in the metadata", async () => {
+    const report = () => async (call) => [call.context.jobId, Object.keys(call.metadata)];
+    const { call } = await start('a client', [report]);
+    assert.deepEqual(await call('who', { metadata: withJobId({ color: 'red' }, 'job-1') }), ['job-1', ['color']]);
+  });
+
   it('may put its own values on the context, which inner calls do not inherit', async () => {
     const own = (next) => (call) => {
       if (call.method.name.endsWith('relay'))
@@ -83,13 +123,13 @@ describe("a server's interceptor", () => {
   });
 });
 
-async function start(kind, interceptors = []) {
+async function start(kind, interceptors = [], who = (context) => [context.tenant, context.user]) {
   const network = new TestNetwork();
-  const who = (context) => [context.tenant, context.user];
   const inner = callers.client(new Client('server:1', { runtime: network.host('server') }));
   const service = callers.implement({
     who: (_, context) => who(context),
     relay: (extra, context) => inner.who(0, context.callOptions(extra)),
+    forward: (_, { metadata }) => inner.who(0, { metadata }),
     batch: batched({ maxItems: 2, maxWaitMs: 5 }, (_, contexts) => contexts.map(who)),
   });
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
