@@ -92,6 +92,20 @@ describe('a call of a page', () => {
     assert.equal(await api.call('echo'), undefined);
   });
 
+  it('runs once if its request is sent again over a new connection', async (t) => {
+    const runs = [];
+    const echo = (value) => {
+      runs.push(value);
+      if (value === 'cut') front.cut();
+    };
+    const fetchTwice = (url, init) => fetch(url, init).catch(() => fetch(url, init));
+    const front = await site(t, gatewayOf(t, { echo }, { echo: true }).listener, { fetch: fetchTwice });
+    await front.api.call('echo', 'equal');
+    await front.api.call('echo', 'equal');
+    await assert.rejects(front.api.call('echo', 'cut'), { code: 'UNKNOWN', message: /may have run/ });
+    assert.deepEqual(runs, ['equal', 'equal', 'cut']);
+  });
+
   it('goes to the path that the client was told', async (t) => {
     const gateway = gatewayOf(t, {}, {}).route('/api/v2/say', album.methods.echo);
     const { api } = await site(t, gateway.listener, { paths: { echo: '/v2/say' } });
