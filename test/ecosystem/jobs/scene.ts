@@ -22,6 +22,11 @@ export const TOGETHER = { ...needs('redis-server'), concurrency: 12 };
 export const LIMITED = { timeout: 120_000 };
 export const ACME = { tenant: 'acme' };
 export const GLOBEX = { tenant: 'globex' };
+export const ADA = { ...ACME, user: { id: 'ada' } };
+export const BOB = { ...ACME, user: { id: 'bob' } };
+export const ADMIN = { ...ACME, user: { id: 'root', isAdmin: true } };
+/** A value for the option `seesAllJobs`. */
+export const isAdmin = (user): boolean => user.isAdmin === true;
 
 const identity = join(PROJECT, 'certs');
 /** Processes start one at a time, because many at once would stall the running tests. */
@@ -84,6 +89,17 @@ class Scene {
     return this.join({ tags: { role: 'worker' }, services: [{ ...service, capacity }], ...options });
   }
 
+  /** Starts a worker of `desk`, and returns the list of its runs. `handle` also gets a run's number for its name. */
+  async deskWorker(handle = (_run, _number: number): unknown => undefined, options = {}) {
+    const runs = [];
+    const service = library.deskService((run) => {
+      runs.push({ ...run, startedAt: Date.now() });
+      return handle(run, runs.filter(({ name }) => name === run.name).length);
+    });
+    await this.worker({ service, ...options });
+    return runs;
+  }
+
   /** `method` is a method, or the name of one of `studio`. */
   jobs(method, { target = this.node, ...options } = {}) {
     const descriptor = typeof method === 'string' ? studio.methods[method] : method;
@@ -99,6 +115,15 @@ class Scene {
   /** Starts a gateway in this process, and returns its URL. */
   gateway(jobsByName, options = {}): Promise<string> {
     return this.listen(createGateway(this.node, jobsByName, { logger: this.logger, ...options }));
+  }
+
+  /** Serves all methods of `jobs`, and returns a function that makes the client of a caller such as `ADA`. */
+  async pagesOf(jobs) {
+    const authenticate = ({ headers }) => JSON.parse(headers['x-caller']);
+    const gateway = new library.HttpGateway(this.node, { authenticate, logger: this.logger });
+    gateway.routes('/jobs', jobs.methods, Object.fromEntries(Object.keys(jobs.methods).map((name) => [name, true])));
+    const url = `${await this.listen(gateway)}/jobs`;
+    return (caller) => httpClient(url, { headers: { 'x-caller': JSON.stringify(caller) } });
   }
 
   async listen(gateway): Promise<string> {
@@ -167,6 +192,19 @@ class Scene {
     });
   }
 
+  /** The key in Redis of a job of `method`. */
+  keyOf(method, id: string): string {
+    return `${this.prefix}-jobs:${method.name}:job:${id}`;
+  }
+
+  /** Changes the record of a job that no runner has. A field with the value `undefined` is removed. */
+  async changeRecord(key: string, fields: object): Promise<void> {
+    await this.redis.use(async (client) => {
+      const record = JSON.parse(await client.hget(key, 'record'));
+      await client.hset(key, 'record', JSON.stringify({ ...record, ...fields }));
+    });
+  }
+
   async close(): Promise<void> {
     this.release();
     await this.redis.start();
@@ -229,3 +267,4 @@ export function settle(): Promise<void> {
 export const range = (count: number): number[] => Array.from({ length: count }, (_, index) => index);
 export const indexesOf = (items): number[] => items.map(({ index }) => index);
 export const hashOf = (text: string | Uint8Array): string => createHash('sha256').update(text).digest('hex');
+export const idsOf = (statuses): string[] => statuses.map(({ id }) => id);

@@ -4,10 +4,20 @@ import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { REPOSITORY } from '../../unit/docs/markdown.ts';
 import { generated } from './installed.ts';
-import { ACME, collect, follow, LIMITED, startScene, TOGETHER, until } from './scene.ts';
+import { ACME, ADA, ADMIN, collect, follow, isAdmin, LIMITED, startScene, TOGETHER, until } from './scene.ts';
 
 const FROZEN = join(REPOSITORY, 'test/released/jobs-format-1');
 const read = (name: string): string => readFileSync(join(FROZEN, name), 'utf8');
+
+async function restoreFrozenJobs(scene): Promise<void> {
+  // Each character of a value stands for one byte.
+  const commands = JSON.parse(read('redis.json'));
+  await scene.redis.use(async (client) => {
+    for (const [name, ...values] of commands)
+      await client.call(name, ...values.map((value) => Buffer.from(value, 'latin1')));
+  });
+  cpSync(join(FROZEN, 'files'), scene.uploads, { recursive: true });
+}
 
 describe('the stored jobs of format 1', TOGETHER, () => {
   for (const [what, field] of [
@@ -16,13 +26,7 @@ describe('the stored jobs of format 1', TOGETHER, () => {
   ])
     it(`open with ${what}, and the waiting one runs`, LIMITED, async (t) => {
       const scene = await startScene(t, { redis: [] });
-      // Each character of a value stands for one byte.
-      const commands = JSON.parse(read('redis.json'));
-      await scene.redis.use(async (client) => {
-        for (const [name, ...values] of commands)
-          await client.call(name, ...values.map((value) => Buffer.from(value, 'latin1')));
-      });
-      cpSync(join(FROZEN, 'files'), scene.uploads, { recursive: true });
+      await restoreFrozenJobs(scene);
       const definition = read('archive.rpc.ts').replace('note?: string }', `note?: string; ${field}}`);
       const { archiveMethods, archiveService } = await generated('archive', definition);
       const jobs = scene.jobs(archiveMethods.convert, { prefix: undefined });
@@ -52,4 +56,16 @@ describe('the stored jobs of format 1', TOGETHER, () => {
       });
       await until(() => scene.files(), []);
     });
+
+  it('open by id for a user, but are listed only for one who sees all jobs', LIMITED, async (t) => {
+    const scene = await startScene(t, { redis: [] });
+    await restoreFrozenJobs(scene);
+    const { archiveMethods } = await generated('archive', read('archive.rpc.ts'));
+    const jobs = scene.jobs(archiveMethods.convert, { prefix: undefined, seesAllJobs: isAdmin });
+    const frozen = JSON.parse(read('list.json'));
+    for (const status of frozen) assert.deepEqual(await jobs.status(status.id, ADA), status);
+    assert.deepEqual(await jobs.result(frozen.at(-1).id, ADA), { page: 2n, text: 'Grüße' });
+    assert.deepEqual(await jobs.list(ADA), []);
+    assert.deepEqual(await jobs.list(ADMIN), frozen);
+  });
 });

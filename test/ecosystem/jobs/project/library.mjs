@@ -6,4 +6,4 @@ export { createPool, joinCluster } from 'rpcnet/cluster';
 export { generate } from 'rpcnet/codegen';
 export { HttpGateway } from 'rpcnet/http';
 export { Jobs } from 'rpcnet/jobs';
-export { createGateway, resume, studio, studioService } from './studio.mjs';
+export { createGateway, desk, deskService, resume, studio, studioService } from './studio.mjs';

@@ -105,3 +105,39 @@ export function createGateway(node, jobsByName, options) {
   for (const [name, jobs] of Object.entries(jobsByName)) gateway.routes(`/${name}`, jobs.methods, all);
   return gateway;
 }
+
+/** A service whose handler a test writes itself. */
+export const desk = defineService(
+  'DeskService',
+  {
+    pay: { input: Task, output: z.string() },
+    draw: { input: Task, output: z.string(), idempotent: true },
+    drawOnce: { input: Task, output: z.string(), maxAttempts: 1 },
+    shout: { input: z.object({ name: z.string().transform((name) => name.toUpperCase()) }), output: z.string() },
+    scan: { input: [Task, File], output: z.string(), idempotent: true },
+    recite: { input: Parts, output: stream(Part) },
+  },
+  { error: z.object({ kind: z.literal('declined'), name: z.string() }) },
+);
+
+/** Calls `handle` in each run, with the request's fields and its context. `recite` does so between its items. */
+export function deskService(handle) {
+  async function work(task, { tenant, user, jobId, metadata }, file) {
+    await handle({ ...task, tenant, user, jobId, metadata, fileHash: file && (await hashOf(file)) });
+    return `done ${task.name}`;
+  }
+  const withoutFile = (task, context) => work(task, context);
+  return desk.implement({
+    pay: withoutFile,
+    draw: withoutFile,
+    drawOnce: withoutFile,
+    shout: withoutFile,
+    scan: (task, file, context) => work(task, context, file),
+    async *recite(task, context) {
+      for (let index = task.first; index < task.parts; index++) {
+        if (index > 0) await work(task, context);
+        yield { index, text: '' };
+      }
+    },
+  });
+}

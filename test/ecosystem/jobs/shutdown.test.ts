@@ -1,0 +1,115 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { library } from './installed.ts';
+import { ACME, collect, follow, indexesOf, LIMITED, range, startScene, statesOf, TOGETHER, until } from './scene.ts';
+
+const { resume } = library;
+
+const SHORT_GRACE = { graceMs: 200 };
+
+/** Begins to close `node`, and keeps it draining until the returned function is called. */
+async function beginDrain(node): Promise<() => Promise<void>> {
+  let endDrain: (() => void) | undefined;
+  node.server.onClose(() => new Promise<void>((resolve) => (endDrain = resolve)));
+  const closed = node.close({ graceMs: 100_000 });
+  await until(() => endDrain !== undefined);
+  return () => {
+    endDrain();
+    return closed;
+  };
+}
+
+describe('a closing process', TOGETHER, () => {
+  it('hands back a running job with resume, more often than a job may lose its runner', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const jobs = scene.jobs('count', { runs: false });
+    const submitted = await jobs.submit({ name: 'a', parts: 3, pauses: [1] }, ACME);
+    for (const deployment of range(4)) {
+      const runner = await scene.join();
+      scene.jobs('count', { target: runner, resume });
+      await until(() => scene.starts().length, deployment + 1);
+      await until(async () => (await jobs.status(submitted.id, ACME)).items, 1);
+      await runner.close(SHORT_GRACE);
+      await until(() => statesOf(jobs, [submitted]), ['waiting']);
+    }
+    scene.release();
+    scene.jobs('count', { resume });
+    assert.deepEqual(indexesOf(await collect(jobs.watch(submitted.id, ACME))), range(3));
+  });
+
+  it('fails a running job that may not repeat, when its grace period ends', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const runner = await scene.join();
+    const { id } = await scene.jobs('charge', { target: runner }).submit({ name: 'a', waits: true }, ACME);
+    await until(() => scene.starts().length, 1);
+    await runner.close(SHORT_GRACE);
+    await assert.rejects(scene.jobs('charge').result(id, ACME), { code: 'ABORTED' });
+    assert.equal(scene.starts().length, 1);
+  });
+
+  it('hands back a job that waits for a slot without waiting for that slot', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker({ capacity: 1 });
+    await scene.jobs('render').submit({ name: 'blocker', waits: true }, ACME);
+    await until(() => scene.starts().length, 1);
+    const jobs = scene.jobs('charge', { runs: false });
+    const runner = scene.jobs('charge');
+    const submitted = await jobs.submit({ name: 'a' }, ACME);
+    await until(() => statesOf(jobs, [submitted]), ['running']);
+    await runner.close();
+    assert.deepEqual(await statesOf(jobs, [submitted]), ['waiting']);
+    scene.release();
+    assert.equal(await scene.jobs('charge').result(submitted.id, ACME), 'done a');
+    assert.equal(scene.starts('a').length, 1);
+  });
+
+  it('lets its last requests submit, read and cancel jobs, but starts none', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const node = await scene.join();
+    const jobs = scene.jobs('charge', { target: node });
+    const ended = await jobs.submit({ name: 'a' }, ACME);
+    await jobs.result(ended.id, ACME);
+    const endDrain = await beginDrain(node);
+
+    assert.equal(await jobs.result(ended.id, ACME), 'done a');
+    const late = await jobs.submit({ name: 'late' }, ACME);
+    const unwanted = await jobs.submit({ name: 'unwanted' }, ACME);
+    assert.equal((await jobs.cancel(unwanted.id, ACME)).state, 'cancelled');
+    assert.equal((await jobs.list(ACME)).length, 3);
+    await assert.rejects(jobs.result(late.id, ACME), { code: 'UNAVAILABLE' });
+    await endDrain();
+
+    await assert.rejects(jobs.submit({ name: 'too late' }, ACME), { code: 'UNAVAILABLE' });
+    assert.deepEqual(scene.starts('late'), []);
+    assert.equal(await scene.jobs('charge').result(late.id, ACME), 'done late');
+  });
+
+  it('ends its watchers before its last requests have ended', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const node = await scene.join();
+    const jobs = scene.jobs('count', { target: node });
+    const { id } = await jobs.submit({ name: 'a', parts: 1 }, ACME);
+    const watcher = follow(jobs.watch(id, ACME));
+    const result = jobs.result(id, ACME).catch((error) => error);
+    const endDrain = await beginDrain(node);
+    assert.equal((await watcher.ended).code, 'UNAVAILABLE');
+    assert.equal((await result).code, 'UNAVAILABLE');
+    await endDrain();
+  });
+
+  for (const [what, close] of [
+    ['its node', (node) => node.close()],
+    ['only its server', (node) => node.server.close()],
+  ])
+    it(`leaves no connection to Redis when it closes ${what}`, LIMITED, async (t) => {
+      const scene = await startScene(t, { redis: [] });
+      const node = await scene.join();
+      await scene.jobs('charge', { target: node, onEnd: () => undefined }).submit({ name: 'a' }, ACME);
+      await close(node);
+      const clients = () => scene.redis.use((client) => client.client('LIST'));
+      await until(async () => (await clients()).trim().split('\n').length, 1);
+    });
+});
