@@ -8,6 +8,7 @@ import {
   ADA,
   ADMIN,
   BOB,
+  FEW_TOGETHER,
   hashOf,
   idsOf,
   isAdmin,
@@ -15,7 +16,6 @@ import {
   range,
   settle,
   startScene,
-  TOGETHER,
   until,
 } from './scene.ts';
 
@@ -36,7 +36,7 @@ async function startWithFailure(t, { caller = ADA, failures = 1, ...options } = 
   return { scene, runs, jobs, id };
 }
 
-describe('a failed job', TOGETHER, () => {
+describe('a failed job', FEW_TOGETHER, () => {
   it('is retried as a new job with its request, metadata and upload, and stays failed', LIMITED, async (t) => {
     const { runs, jobs, id } = await startWithFailure(t);
     const next = await jobs.retry(id, ADA);

@@ -18,6 +18,8 @@ const { createGateway, createPool, httpClient, Jobs, joinCluster, studio, studio
 
 /** The options of a suite. */
 export const TOGETHER = { ...needs('redis-server'), concurrency: 12 };
+/** For short tests. On a loaded machine, many that start at once would make commands of Redis time out. */
+export const FEW_TOGETHER = { ...TOGETHER, concurrency: 4 };
 /** The options of a test. */
 export const LIMITED = { timeout: 120_000 };
 export const ACME = { tenant: 'acme' };

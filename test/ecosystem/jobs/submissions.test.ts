@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
-import { ACME, hashOf, idsOf, LIMITED, page, settle, startScene, TOGETHER, until } from './scene.ts';
+import { ACME, FEW_TOGETHER, hashOf, idsOf, LIMITED, page, settle, startScene, until } from './scene.ts';
 
 const TASK = { name: 'a', parts: 1 };
 const file = new Blob(['text']);
@@ -74,7 +74,7 @@ function repeatingPage(first: string, second: string) {
   return page(first, 'acme', { fetch: sendTwice });
 }
 
-describe('one submission', TOGETHER, () => {
+describe('one submission', FEW_TOGETHER, () => {
   it('makes one job, which has its file, if the reply of Redis is lost', LIMITED, async (t) => {
     const { scene, proxy, jobs, direct } = await startWithLoss(t);
     const { id } = await jobs.submit(TASK, { ...ACME, file });

@@ -6,13 +6,13 @@ import {
   ADMIN,
   BOB,
   collect,
+  FEW_TOGETHER,
   GLOBEX,
   idsOf,
   isAdmin,
   LIMITED,
   range,
   startScene,
-  TOGETHER,
   until,
 } from './scene.ts';
 
@@ -57,7 +57,7 @@ async function assertUsable(client, { succeeded, failed, open }): Promise<void> 
   assert.equal((await client.call('retry', { id: failed.id })).state, 'waiting');
 }
 
-describe('the owner of a job', TOGETHER, () => {
+describe('the owner of a job', FEW_TOGETHER, () => {
   for (const [where, connect] of [
     ['in a program', (_scene, jobs) => programsOf(jobs)],
     ['over HTTP', (scene, jobs) => scene.pagesOf(jobs)],
