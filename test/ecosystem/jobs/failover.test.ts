@@ -1,0 +1,187 @@
+// Redis fails over while jobs wait, run and are watched. No `Jobs` is created again, and the
+// replica has every job before the failover begins.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import { describe, it, type TestContext } from 'node:test';
+import { DURABLE, RedisServer } from './redis-server.ts';
+import { ACME, follow, indexesOf, page, range, startScene, submitAll, TOGETHER, until } from './scene.ts';
+
+const REPLICATED = [...DURABLE, '--repl-diskless-sync-delay', '0'];
+const OPTIONS = { timeout: 240_000 };
+/** The name by which Sentinel knows the primary. */
+const GROUP = 'jobs';
+/** So long that a loaded machine causes no failover of its own. */
+const PATIENT_MS = 600_000;
+const WAITING = range(5).map((index) => `waiting-${index}`);
+
+describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
+  for (const [fault, title] of [
+    ['kill', 'killed'],
+    ['freeze', 'frozen'],
+  ])
+    it(`go on after Sentinel has replaced a ${title} primary`, OPTIONS, async (t) => {
+      const pair = await startPair(t);
+      const sentinel = await startSentinel(t, pair);
+      await expectJobsToOutlast(pair, addressOf(sentinel), async () => {
+        await pair.primary[fault]();
+        await sentinel.call('SENTINEL', 'SET', GROUP, 'down-after-milliseconds', 2_000);
+        await until(() => primaryPortOf(sentinel), pair.replica.port);
+        await sentinel.call('SENTINEL', 'SET', GROUP, 'down-after-milliseconds', PATIENT_MS);
+      });
+    });
+
+  it('go on after SENTINEL FAILOVER, while the old primary still accepts writes', OPTIONS, async (t) => {
+    const pair = await startPair(t);
+    const sentinel = await startSentinel(t, pair);
+    await expectJobsToOutlast(pair, addressOf(sentinel), async () => {
+      await until(() => sentinel.call('SENTINEL', 'FAILOVER', GROUP), 'OK');
+      await until(() => primaryPortOf(sentinel), pair.replica.port);
+    });
+  });
+
+  it('go on when the address moves, and open connections stay at the demoted primary', OPTIONS, async (t) => {
+    const pair = await startPair(t);
+    const endpoint = await startEndpoint(t, pair.primary.port);
+    await expectJobsToOutlast(pair, endpoint.url, async () => {
+      await pair.primary.call('FAILOVER');
+      await until(() => pair.replica.info('role'), 'master');
+      endpoint.targetPort = pair.replica.port;
+    });
+  });
+});
+
+/** Brings jobs into every state, lets `failOver` promote the replica, and follows each job to its end. */
+async function expectJobsToOutlast({ scene, primary, replica }, redis, failOver: () => Promise<void>): Promise<void> {
+  const { charge, count, front, reports } = await startJobs(scene, redis);
+  const api = page(`${await scene.gateway({ count: front })}/count`);
+  const ended = await charge.submit({ name: 'ended' }, ACME);
+  await until(() => reports.hasFailedOnce);
+  const stream = await count.submit({ name: 'stream', parts: 6, pauses: [2] }, ACME);
+  const running = await charge.submit({ name: 'running', waits: true }, ACME);
+  const watchers = [follow(count.watch(stream.id, ACME)), follow(api.stream('watch', { id: stream.id }))];
+  await until(() => [...watchers.map(({ items }) => items.length), scene.starts().length], [2, 2, 3]);
+  const waiting = await submitAll(
+    charge,
+    WAITING.map((name) => ({ name })),
+  );
+  const unwanted = await charge.submit({ name: 'unwanted' }, ACME);
+  const results = [running, ...waiting].map(({ id }) => charge.result(id, ACME).catch((error) => error));
+  await waitForReplica(primary);
+
+  await failOver();
+  reports.hasFailedOver = true;
+
+  await until(async () => (await charge.cancel(unwanted.id, ACME)).state, 'cancelled');
+  const submitLater = () => front.submit({ name: 'later', parts: 1 }, { ...ACME, key: 'later' });
+  await until(async () => (await submitLater()).id !== undefined);
+  scene.release();
+  await until(() => reports.states, {
+    ...Object.fromEntries(['ended', 'stream', 'running', 'later', ...WAITING].map((name) => [name, 'succeeded'])),
+    unwanted: 'cancelled',
+  });
+  assert.deepEqual(
+    await Promise.all(results),
+    ['running', ...WAITING].map((name) => `done ${name}`),
+  );
+  for (const watcher of watchers) {
+    assert.equal(await watcher.ended, undefined);
+    assert.deepEqual(indexesOf(watcher.items), range(6));
+  }
+  const startedNames = scene.starts().map(({ name }) => name);
+  assert.deepEqual(startedNames.sort(), ['ended', 'later', 'running', 'stream', ...WAITING]);
+
+  // These read the new primary itself, so they miss whatever was written to the old one.
+  const statesAtReplica = async (method: string) => {
+    const stored = await scene.jobs(method, { redis: replica.url, runs: false }).list(ACME);
+    return stored.map(({ state }) => state);
+  };
+  assert.deepEqual(await statesAtReplica('count'), ['succeeded', 'succeeded']);
+  assert.deepEqual(await statesAtReplica('charge'), [
+    'cancelled',
+    ...[ended, running, ...waiting].map(() => 'succeeded'),
+  ]);
+}
+
+/**
+ * Starts a worker with two slots, and two runners for each method. `front` only submits and reads.
+ * `onEnd` fails until the failover, so the report of a job that has ended before must outlast it.
+ */
+async function startJobs(scene, redis) {
+  const reports = { states: {}, hasFailedOnce: false, hasFailedOver: false };
+  const onEnd = ({ request, state }): void => {
+    reports.hasFailedOnce = true;
+    if (!reports.hasFailedOver) throw new Error('The webhook is down');
+    reports.states[request.name] = state;
+  };
+  await scene.worker({ capacity: 2 });
+  const pool = scene.pool();
+  for (const method of ['charge', 'count']) scene.jobs(method, { redis, onEnd, target: pool });
+  return {
+    charge: scene.jobs('charge', { redis, onEnd }),
+    count: scene.jobs('count', { redis, onEnd }),
+    front: scene.jobs('count', { redis, runs: false }),
+    reports,
+  };
+}
+
+/** Starts a scene whose Redis has a replica. */
+async function startPair(t: TestContext) {
+  const scene = await startScene(t, { redis: REPLICATED });
+  const primary = scene.redis;
+  const replica = await RedisServer.start([...REPLICATED, '--replicaof', '127.0.0.1', `${primary.port}`]);
+  t.after(() => replica.kill());
+  await until(() => replica.info('master_link_status'), 'up');
+  return { scene, primary, replica };
+}
+
+/** `WAIT` covers the writes up to the last one of its own connection. */
+function waitForReplica(primary: RedisServer): Promise<void> {
+  return primary.use(async (client) => {
+    await client.set('marker', 1);
+    await client.wait(1, 0);
+  });
+}
+
+/** Resolves when the Sentinel could promote the replica. */
+async function startSentinel(t: TestContext, { primary }): Promise<RedisServer> {
+  const sentinel = await RedisServer.startSentinel([
+    `sentinel monitor ${GROUP} 127.0.0.1 ${primary.port} 1`,
+    `sentinel down-after-milliseconds ${GROUP} ${PATIENT_MS}`,
+    `sentinel failover-timeout ${GROUP} 15000`,
+  ]);
+  t.after(() => sentinel.kill());
+  await until(async () => {
+    const [replica] = await sentinel.call('SENTINEL', 'REPLICAS', GROUP);
+    return fieldOf(replica, 'master-link-status');
+  }, 'ok');
+  return sentinel;
+}
+
+function addressOf(sentinel: RedisServer) {
+  return { sentinels: [{ host: '127.0.0.1', port: sentinel.port }], name: GROUP };
+}
+
+/** This port changes when the Sentinel announces the end of a failover. */
+async function primaryPortOf(sentinel: RedisServer): Promise<number> {
+  return Number(fieldOf(await sentinel.call('SENTINEL', 'MASTER', GROUP), 'port'));
+}
+
+/** Reads a reply in which names and values alternate. */
+function fieldOf(reply: string[], name: string): string | undefined {
+  return reply[reply.indexOf(name) + 1];
+}
+
+/** Stands in for a hosted service's name in DNS: only new connections follow `targetPort`. */
+async function startEndpoint(t: TestContext, targetPort: number) {
+  const endpoint = { url: '', targetPort };
+  const proxy = createServer({ noDelay: true }, (client) => {
+    const server = connect({ port: endpoint.targetPort, host: '127.0.0.1', noDelay: true });
+    client.on('error', () => server.destroy()).pipe(server);
+    server.on('error', () => client.destroy()).pipe(client);
+  });
+  t.after(() => proxy.close());
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  endpoint.url = `redis://127.0.0.1:${proxy.address().port}`;
+  return endpoint;
+}
