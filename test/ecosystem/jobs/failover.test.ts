@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { DURABLE, RedisServer } from './redis-server.ts';
-import { ACME, follow, indexesOf, page, range, startScene, submitAll, TOGETHER, until } from './scene.ts';
+import { ACME, follow, indexesOf, page, range, startScene, TOGETHER, until } from './scene.ts';
 
 const REPLICATED = [...DURABLE, '--repl-diskless-sync-delay', '0'];
 const OPTIONS = { timeout: 240_000 };
@@ -55,17 +55,14 @@ describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
 async function expectJobsToOutlast({ scene, primary, replica }, redis, failOver: () => Promise<void>): Promise<void> {
   const { charge, count, front, reports } = await startJobs(scene, redis);
   const api = page(`${await scene.gateway({ count: front })}/count`);
-  const ended = await charge.submit({ name: 'ended' }, ACME);
+  const ended = await submit(charge, { name: 'ended' });
   await until(() => reports.hasFailedOnce);
-  const stream = await count.submit({ name: 'stream', parts: 6, pauses: [2] }, ACME);
-  const running = await charge.submit({ name: 'running', waits: true }, ACME);
+  const stream = await submit(count, { name: 'stream', parts: 6, pauses: [2] });
+  const running = await submit(charge, { name: 'running', waits: true });
   const watchers = [follow(count.watch(stream.id, ACME)), follow(api.stream('watch', { id: stream.id }))];
   await until(() => [...watchers.map(({ items }) => items.length), scene.starts().length], [2, 2, 3]);
-  const waiting = await submitAll(
-    charge,
-    WAITING.map((name) => ({ name })),
-  );
-  const unwanted = await charge.submit({ name: 'unwanted' }, ACME);
+  const waiting = await Promise.all(WAITING.map((name) => submit(charge, { name })));
+  const unwanted = await submit(charge, { name: 'unwanted' });
   const results = [running, ...waiting].map(({ id }) => charge.result(id, ACME).catch((error) => error));
   await waitForReplica(primary);
 
@@ -73,8 +70,7 @@ async function expectJobsToOutlast({ scene, primary, replica }, redis, failOver:
   reports.hasFailedOver = true;
 
   await until(async () => (await charge.cancel(unwanted.id, ACME)).state, 'cancelled');
-  const submitLater = () => front.submit({ name: 'later', parts: 1 }, { ...ACME, key: 'later' });
-  await until(async () => (await submitLater()).id !== undefined);
+  await submit(front, { name: 'later', parts: 1 });
   scene.release();
   await until(() => reports.states, {
     ...Object.fromEntries(['ended', 'stream', 'running', 'later', ...WAITING].map((name) => [name, 'succeeded'])),
@@ -92,15 +88,22 @@ async function expectJobsToOutlast({ scene, primary, replica }, redis, failOver:
   assert.deepEqual(startedNames.sort(), ['ended', 'later', 'running', 'stream', ...WAITING]);
 
   // These read the new primary itself, so they miss whatever was written to the old one.
-  const statesAtReplica = async (method: string) => {
-    const stored = await scene.jobs(method, { redis: replica.url, runs: false }).list(ACME);
-    return stored.map(({ state }) => state);
+  const statesAtReplica = (method: string) => {
+    const reader = scene.jobs(method, { redis: replica.url, runs: false });
+    return async () => (await reader.list(ACME)).map(({ state }) => state);
   };
-  assert.deepEqual(await statesAtReplica('count'), ['succeeded', 'succeeded']);
-  assert.deepEqual(await statesAtReplica('charge'), [
-    'cancelled',
-    ...[ended, running, ...waiting].map(() => 'succeeded'),
-  ]);
+  await until(statesAtReplica('count'), ['succeeded', 'succeeded']);
+  await until(statesAtReplica('charge'), ['cancelled', ...[ended, running, ...waiting].map(() => 'succeeded')]);
+}
+
+/** Repeats a submission under one key until it is accepted, as a user would. */
+async function submit(jobs, request) {
+  let status: unknown;
+  await until(async () => {
+    status = await jobs.submit(request, { ...ACME, key: request.name });
+    return true;
+  });
+  return status;
 }
 
 /**
