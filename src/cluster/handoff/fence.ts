@@ -41,6 +41,7 @@ export class Fence {
     return this.#state.kind === 'closed';
   }
 
+  /** Whether the fence has been closed for so long that calls are refused instead of held. */
   get isRefusing(): boolean {
     return this.#state.kind === 'closed' && this.#state.stage === 'refusing';
   }

@@ -137,6 +137,7 @@ interface QueuedExchange {
   readonly queueKey: string;
   /** How many exchanges with the same node have run directly before this exchange. */
   readonly repeats: number;
+  /** How many times in a row the other node has refused the exchange as busy. */
   readonly refusals: number;
   isRequestedAgain: boolean;
 }

@@ -46,6 +46,7 @@ export class AffinityChoice {
    * worker had received before. {@link recordRefusal} needs this to undo the choice.
    */
   readonly #previousLengths = new WeakMap<Prompt, { readonly nodeId: string; readonly length: number }>();
+  /** The node id of the worker that got the last call with each string key, by the key's hash. */
   readonly #lastWorkerByKey = new Map<string, string>();
   readonly #recentCalls = new Map<string, RecentCalls>();
   #recentCallCount = 0;
