@@ -13,6 +13,7 @@ import {
   OPTIONS,
   withoutComments,
 } from './bundle.mjs';
+import { dropSourceMapLink, rewrite } from './rewrites.cjs';
 
 await buildIfChanged(async () => {
   rmSync('dist', { recursive: true, force: true });
@@ -65,6 +66,6 @@ function copyPage() {
   }
   const library = readFileSync('node_modules/lit-html/lit-html.js', 'utf8');
   // Its source map is not published here.
-  writeFileSync('dist/page/lit-html.js', library.replace(/\n\/\/# sourceMappingURL=.*/, ''));
+  writeFileSync('dist/page/lit-html.js', rewrite(library, [dropSourceMapLink]));
   copyFileSync('node_modules/lit-html/LICENSE', 'dist/page/lit-html.LICENSE');
 }
