@@ -9,12 +9,12 @@ import { ReadmeProject, type RunningProgram } from './readme-project.ts';
 const CERTS = 'npx rpcnet certs';
 const GENERATE = `${CERTS} && npx rpcnet-gen --input . --output generated`;
 /** The tutorial's other way to a certificate. */
-const OPENSSL = codeBlocks(readDocument('docs/how-to/tutorial.md'), 'sh')[0] ?? '';
+const OPENSSL = codeBlocks(readDocument('examples/cluster/tutorial.md'), 'sh')[0] ?? '';
 
 describe('a reader who follows a page word by word sees what it shows', { concurrency: 2 }, () => {
   for (const [page, preparation, program] of [
-    ['docs/how-to/tutorial.md', 'true'],
-    ['docs/how-to/tutorial.md', OPENSSL, 'openssl'],
+    ['examples/cluster/tutorial.md', 'true'],
+    ['examples/cluster/tutorial.md', OPENSSL, 'openssl'],
     ['docs/how-to/streams.md', CERTS],
     ['docs/how-to/microservices.md', CERTS],
     ['docs/how-to/cache.md', CERTS],

@@ -32,7 +32,7 @@ describe('the installed package', () => {
       anchorsOf: (path: string) => anchorsIn(readDocument(path)),
     };
     const documents = [...paths].filter((path) => path.endsWith('.md'));
-    assert.ok(documents.includes('README.md') && documents.includes('docs/how-to/tutorial.md'));
+    assert.ok(documents.includes('README.md') && documents.includes('examples/cluster/tutorial.md'));
     assert.deepEqual(
       documents.flatMap((path) => brokenLinks(path, readDocument(path), look).map((link) => `${path}: ${link}`)),
       [],

@@ -15,9 +15,12 @@ const manual = readdirSync(join(REPOSITORY, 'docs'), { recursive: true }).filter
   (name) => name.endsWith('.md') && !name.startsWith('internals'),
 );
 const chosen = process.env.RPCNET_PAGES?.split(',');
-const pages = ['README.md', 'site/index.md', ...manual.map((name) => `docs/${name}`)].filter(
-  (page) => chosen?.includes(basename(page, '.md')) ?? true,
-);
+const pages = [
+  'README.md',
+  'site/index.md',
+  'examples/cluster/tutorial.md',
+  ...manual.map((name) => `docs/${name}`),
+].filter((page) => chosen?.includes(basename(page, '.md')) ?? true);
 
 describe('the code blocks of the manual', () => {
   const problems: string[] = [];

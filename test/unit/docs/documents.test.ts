@@ -19,6 +19,7 @@ const documents = [
   ...inSource.map((name) => `src/${name}`),
   'examples/README.md',
   'examples/cluster/README.md',
+  'examples/cluster/tutorial.md',
   'bench/README.md',
 ];
 
