@@ -72,7 +72,7 @@ export function expectPaths(name: string, paths: readonly string[]): void {
   const expectedText =
     name === 'health'
       ? 'a path such as /health'
-      : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
+      : `a path such as /predict, /tasks/* or /results/{name}, or "${DEFAULT_PATHS}"`;
   for (const path of paths) {
     if (typeof path !== 'string' || !(isPathPattern(path) || (path === DEFAULT_PATHS && name === 'paths')))
       throw invalidArgument(name, `${expectedText}, without a query`, path);

@@ -4,8 +4,8 @@ import { compareUploads } from '../streams/request-source.ts';
 
 /**
  * Tracks the items of a resumable stream, to distinguish a stream that makes progress from one that
- * keeps starting over. Receiving items does not prove progress: a job that always fails may report
- * "0 %" on every attempt.
+ * keeps starting over. Receiving items does not prove progress: a handler that always fails may
+ * report "0 %" on every attempt.
  */
 export class StreamProgress<TItem> {
   lastItem: TItem | undefined;

@@ -6,7 +6,7 @@ import type { ThrottledLog } from '../throttled-log.ts';
  * much later. Returns a function to call when the handler ends.
  *
  * The handler keeps its slot. Its work may be going on, and freeing the slot would let the server
- * run far more jobs than its capacity allows.
+ * run far more handlers than its capacity allows.
  */
 export function watchAbandonedHandler({ owner, method: { name: method } }: ServerCall, log: ThrottledLog): () => void {
   const { stuckByMethod } = owner.admission;
