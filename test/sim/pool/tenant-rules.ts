@@ -7,7 +7,8 @@ import { hasAddress, LIMITED_TENANT, serviceOf, streamsResponses } from './plan.
 import { isSameMethod, TRAVEL_MS } from './routing-rules.ts';
 
 /**
- * pool.md: "a free slot goes to the `tenant` with the fewest running calls, and in a tie to the one least ahead of an equal share of worker time".
+ * pool.md: "a free slot goes to the `tenant` with the fewest running calls. In a tie, the
+ * slot goes to the tenant that has used the least extra worker time."
  * Judges what other tenants got while this call waited for its first run.
  */
 export function checkShares(history: History, call: Call): void {
