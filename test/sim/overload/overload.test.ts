@@ -8,7 +8,7 @@ import {
   besideCancellations,
   burst,
   chatsWithStopButton,
-  longJobs,
+  longCalls,
   nestedBatchAfterSlowPeriod,
 } from './workloads.ts';
 
@@ -89,7 +89,7 @@ for (const by of ['timeout', 'signal'])
       assert.equal(await nestedBatchAfterSlowPeriod({ by }), 0);
     });
 
-    it('at most 20 jobs of a burst begin and are then lost', async () => {
+    it('at most 20 calls of a burst begin and are then lost', async () => {
       const { succeeded, begunAndLost } = await burst({ by });
       assert.ok(
         succeeded >= 85 && begunAndLost <= 20,
@@ -97,8 +97,8 @@ for (const by of ['timeout', 'signal'])
       );
     });
 
-    it('jobs that take a third of their time use nine tenths of the capacity under overload', async () => {
-      const share = await longJobs({ by, limitMs: 3_000, load: 2 });
+    it('calls that take a third of their time use nine tenths of the capacity under overload', async () => {
+      const share = await longCalls({ by, limitMs: 3_000, load: 2 });
       assert.ok(share >= 0.9, `${share}`);
     });
 

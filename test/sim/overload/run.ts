@@ -19,7 +19,8 @@ for (const shape of Object.keys(SHAPES)) {
 const percent = (share) => `${Number((100 * share).toFixed(1))} %`;
 const afterOutage = (batch) => (options) =>
   workloads.batchAfterOutage({ ...batch, ...options }).then(({ after }) => percent(after));
-const longJobs = (jobs) => (options) => workloads.longJobs({ ...jobs, ...options }).then((share) => share.toFixed(2));
+const longCalls = (workload) => (options) =>
+  workloads.longCalls({ ...workload, ...options }).then((share) => share.toFixed(2));
 const WORKLOADS = [
   ['36 loops, 0.2 s of 3 s', 'failed after an outage', afterOutage({ loops: 36, workMs: 200, limitMs: 3_000 })],
   ['64 loops, 0.2 s of 4 s', 'failed after an outage', afterOutage({ loops: 64, workMs: 200, limitMs: 4_000 })],
@@ -51,14 +52,14 @@ const WORKLOADS = [
     (options) => workloads.nestedBatchAfterSlowPeriod(options).then(percent),
   ],
   [
-    'a burst of jobs, 2 s of 30 s',
-    'jobs, succeeded, begun and lost',
+    'a burst of calls, 2 s of 30 s',
+    'calls, succeeded, begun and lost',
     (options) =>
-      workloads.burst(options).then(({ jobs, succeeded, begunAndLost }) => `${jobs}, ${succeeded}, ${begunAndLost}`),
+      workloads.burst(options).then(({ calls, succeeded, begunAndLost }) => `${calls}, ${succeeded}, ${begunAndLost}`),
   ],
-  ['one slot, 1 s of 3 s, 1.5 ×', 'goodput', longJobs({ workers: 1, slots: 1, limitMs: 3_000, load: 1.5 })],
-  ['four slots, 1 s of 3 s, 2 ×', 'goodput', longJobs({ limitMs: 3_000, load: 2 })],
-  ['four slots, 1 s of 2 s, 1.2 ×', 'goodput', longJobs({ limitMs: 2_000, load: 1.2 })],
+  ['one slot, 1 s of 3 s, 1.5 ×', 'goodput', longCalls({ workers: 1, slots: 1, limitMs: 3_000, load: 1.5 })],
+  ['four slots, 1 s of 3 s, 2 ×', 'goodput', longCalls({ limitMs: 3_000, load: 2 })],
+  ['four slots, 1 s of 2 s, 1.2 ×', 'goodput', longCalls({ limitMs: 2_000, load: 1.2 })],
   [
     'beside five cancellations a second',
     'out of order, failed',
@@ -77,8 +78,11 @@ const WORKLOADS = [
   ]),
 ];
 const results = [];
-for (const [name, figure, play] of WORKLOADS)
-  results.push([name, figure, await play({ seed, by: 'timeout' }), await play({ seed, by: 'signal' })]);
+for (const [name, figure, play] of WORKLOADS) {
+  const byTimeout = await play({ seed, by: 'timeout' });
+  const bySignal = await play({ seed, by: 'signal' });
+  results.push([name, figure, bySignal === byTimeout ? byTimeout : `${byTimeout} (with signals: ${bySignal})`]);
+}
 const balances = [];
 for (const callers of [1, 20])
   for (const mailMs of [10, 20_000]) {
@@ -87,7 +91,7 @@ for (const callers of [1, 20])
   }
 const tables = [
   formatTable(['share of the capacity that succeeds', ...LOADS.map((load) => `${load} ×`), 'lost in a spike'], shares),
-  formatTable(['workload', 'figure', 'with timeouts', 'with signals'], results),
+  formatTable(['workload', 'figure', 'result'], results),
   formatTable(
     ['callers', 'a mail takes', 'failed payments', '99 % take at most', 'share of the fullest worker'],
     balances,

@@ -1,5 +1,5 @@
 // Workloads that the order of waiting calls can harm: batches with bounded concurrency, a burst,
-// long jobs and frequent cancellations. `by` says whether callers give up by a timeout or a signal.
+// long calls and frequent cancellations. `by` says whether callers give up by a timeout or a signal.
 import { endedWithin, failures, Mesh, serviceOf, successes } from './mesh.ts';
 
 const [Jobs, Orders] = ['Jobs', 'Orders'].map((name) => serviceOf(name));
@@ -81,15 +81,15 @@ export async function nestedBatchAfterSlowPeriod(options) {
   return failedShare(endedWithin(outcomes, 20_000, 40_000));
 }
 
-/** About 200 jobs of 2 s arrive within 20 s, and have 30 s each. */
+/** About 200 calls of 2 s arrive within 20 s, and have 30 s each. */
 export async function burst(options) {
   const { mesh, jobs, begun, within } = await start(options);
   const [outcomes] = await mesh.offer(20_000, [10, () => jobs.run(2_000, within(30_000))]);
-  return { jobs: outcomes.length, succeeded: successes(outcomes), begunAndLost: begun.length - successes(outcomes) };
+  return { calls: outcomes.length, succeeded: successes(outcomes), begunAndLost: begun.length - successes(outcomes) };
 }
 
-/** The share of the capacity that succeeds if a job of 1 s takes much of its `limitMs`. */
-export async function longJobs({ limitMs, load, workers = 2, slots = 2, ...options }) {
+/** The share of the capacity that succeeds if a call of 1 s takes much of its `limitMs`. */
+export async function longCalls({ limitMs, load, workers = 2, slots = 2, ...options }) {
   const { mesh, jobs, within } = await start({ ...options, workers, slots });
   const [outcomes] = await mesh.offer(120_000, [workers * slots * load, () => jobs.run(1_000, within(limitMs))]);
   return successes(endedWithin(outcomes, 15_000, 120_000)) / 105 / (workers * slots);
