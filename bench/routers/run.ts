@@ -1,4 +1,5 @@
-// npm run bench -- routers: `rpcnet gateway` beside other routers, in front of mock model servers. bench/README.md has the method.
+// npm run bench -- routers: `rpcnet gateway` beside other routers, in front of mock model servers.
+// docs/internals/benchmarks.md has the method.
 import { formatTable } from '../shared/format.ts';
 import { measureChat } from './chat.ts';
 import { measureCost } from './cost.ts';

@@ -1,4 +1,5 @@
-// Invented workloads, the same for the same seed. bench/README.md says what each stands for.
+// Invented workloads, the same for the same seed.
+// docs/internals/benchmarks.md says what each stands for.
 import { sum } from '../figures.ts';
 import { createRandom, logNormal, type Random, TOKEN_LENGTH } from '../text.ts';
 import { type Api, CHAT, MARKED_MESSAGES, MESSAGES, RESPONSES } from './apis.ts';
