@@ -23,7 +23,12 @@ const inSource = filesIn('src');
 const pages = [...filesIn('docs/internals'), ...inSource].filter((path) => path.endsWith('.md'));
 
 test('every source file that the internals and the READMEs of src name exists', () => {
-  const files = [...inSource, ...filesIn('test'), ...filesIn('bench/routers'), ...filesIn('templates')];
+  const files = [
+    ...inSource,
+    ...filesIn('test'),
+    ...['routers', 'shared', 'codec'].flatMap((name) => filesIn(`bench/${name}`)),
+    ...filesIn('templates'),
+  ];
   const named = pages.flatMap((page) =>
     Array.from(readDocument(page).matchAll(/`(?:\.\.\/)*([\w/-]+\.ts)`/g), ([, name = '']) => ({ page, name })),
   );
