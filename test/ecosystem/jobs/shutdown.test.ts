@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
 import { library } from './installed.ts';
 import { ACME, collect, follow, indexesOf, LIMITED, range, startScene, statesOf, TOGETHER, until } from './scene.ts';
@@ -20,6 +21,20 @@ async function beginDrain(node): Promise<() => Promise<void>> {
 }
 
 describe('a closing process', TOGETHER, () => {
+  it('does not wait beyond its grace period for a submission whose file never ends', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const node = await scene.join();
+    const jobs = scene.jobs('digest', { target: node });
+    const file = new PassThrough();
+    file.write('The start');
+    const submitted = jobs.submit(undefined, { ...ACME, file }).catch((error) => error);
+    await until(() => scene.files().length, 1);
+    await node.close(SHORT_GRACE);
+    file.destroy(new Error('The uploader has gone'));
+    assert.match((await submitted).message, /The uploader has gone/);
+    assert.deepEqual(scene.files(), []);
+  });
+
   it('hands back a running job with resume, more often than a job may lose its runner', LIMITED, async (t) => {
     const scene = await startScene(t);
     await scene.worker();
