@@ -54,6 +54,19 @@ describe('the run of a job', { ...TOGETHER, concurrency: 2 }, () => {
       await until(() => scene.files(), []);
     });
 
+    it("does not put its tenant's later jobs behind another tenant's backlog while it pauses", LIMITED, async (t) => {
+      const scene = await startScene(t, ONE_ATTEMPT);
+      const runs = await scene.deskWorker(({ name }) => name === 'pausing' && fail(LONG_PAUSE));
+      const runner = scene.jobs(draw);
+      await untilPausing(runner, (await runner.submit({ name: 'pausing' }, ACME)).id, runs);
+      for (const index of range(10)) await run(runner, { name: `done-${index}` });
+      await runner.close();
+      const jobs = scene.jobs(draw, { runs: false });
+      for (const index of range(10)) await jobs.submit({ name: `other-${index}` }, { tenant: 'globex' });
+      // Only the pausing job and the other tenant's first one are ahead.
+      assert.equal((await jobs.submit({ name: 'next' }, ACME)).position, 3);
+    });
+
     it('waits for a retryAfterMs that is longer than its own pause', LIMITED, async (t) => {
       const scene = await startScene(t, ONE_ATTEMPT);
       const retryAfterMs = 4_000;
