@@ -52,7 +52,7 @@ export interface StartedJob extends JobRecord {
   readonly bytes: number;
   /** How many workers and runners have died or vanished while they had the job. */
   readonly losses: number;
-  /** How often the job has paused after an error of its handler. */
+  /** How often the job has paused after an error of its handler, since it last advanced. */
   readonly pauses: number;
 }
 

@@ -75,6 +75,22 @@ describe('the run of a job', { ...TOGETHER, concurrency: 2 }, () => {
       assert.ok(runs[1].startedAt - runs[0].startedAt >= retryAfterMs - ROUNDING_MS);
     });
 
+    for (const [what, chosenResume, state] of [
+      ['begins its pauses again once it has advanced', resume, 'waiting'],
+      ['does not begin its pauses again if resume only repeats the request', (request) => request, 'failed'],
+    ]) {
+      it(what, LIMITED, async (t) => {
+        const scene = await startScene(t);
+        const front = scene.jobs(recite, { runs: false });
+        const { id } = await front.submit({ name: 'a', parts: 3, first: 0 }, ACME);
+        await scene.changeRecord(scene.keyOf(recite, id), { pauses: 5 });
+        // The handler yields one item before it fails.
+        const runs = await scene.deskWorker(() => fail(LONG_PAUSE));
+        scene.jobs(recite, { resume: chosenResume });
+        await until(async () => runs.length > 0 && (await front.status(id, ACME)).state, state);
+      });
+    }
+
     it('continues after its last item with resume', LIMITED, async (t) => {
       const scene = await startScene(t);
       let isDown = true;
