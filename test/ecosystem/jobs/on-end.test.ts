@@ -56,7 +56,7 @@ describe('the end of a job', { ...TOGETHER, concurrency: 2 }, () => {
   });
 
   // These tests wait for long, and so they all run at the same time.
-  describe('is reported by an onEnd that', { concurrency: 3 }, () => {
+  describe('is reported by an onEnd that', { concurrency: 4 }, () => {
     it('runs again after a pause if it throws, and changes nothing about the job', LIMITED, async (t) => {
       const scene = await startScene(t);
       await scene.worker();
@@ -72,6 +72,14 @@ describe('the end of a job', { ...TOGETHER, concurrency: 2 }, () => {
       assert.ok(Date.now() - startedAt >= RETRY_PAUSE_MS);
       assert.deepEqual(reports[1], reports[0]);
       assert.equal(scene.starts().length, 1);
+    });
+
+    it('leaves an error with the id in the log if the job expires before it has resolved', LIMITED, async (t) => {
+      const scene = await startScene(t);
+      const handle = () => Promise.reject(new Error('The mail server is down'));
+      const { jobs } = reportingJobs(scene, 'charge', { handle, keepMs: 3_000 });
+      const id = await submitAndCancel(jobs);
+      await until(() => scene.log.some((line) => /^error.*expired before onEnd/.test(line) && line.includes(id)));
     });
 
     it('is not waited for without end by its closing process, and then runs in the next one', LIMITED, async (t) => {
@@ -208,6 +216,19 @@ describe('the end of a job', { ...TOGETHER, concurrency: 2 }, () => {
       await until(async () => (await scene.stored()).includes(':listener'));
       const { id } = await scene.jobs(shops.older.shopMethods.order).submit({ item: 'tea' }, ADA);
       await until(() => reports, [{ id, state: 'succeeded', ...ADA }]);
+    });
+
+    it('in the process that has its definition, while another one has a different one', LIMITED, async (t) => {
+      const scene = await startScene(t);
+      const older = reportingJobs(scene, shops.older.shopMethods.order, { runs: false });
+      const newer = reportingJobs(scene, shops.newer.shopMethods.order, { runs: false });
+      await until(async () => (await scene.stored()).match(/:listener:/g).length, 2);
+      for (const _ of range(10)) {
+        await older.jobs.cancel((await older.jobs.submit({ item: 'tea' }, ACME)).id, ACME);
+        await newer.jobs.cancel((await newer.jobs.submit({ item: true }, ACME)).id, ACME);
+      }
+      const itemsOf = ({ reports }) => reports.map(({ request }) => request?.item);
+      await until(() => [itemsOf(older), itemsOf(newer)], [Array(10).fill('tea'), Array(10).fill(true)]);
     });
 
     it('only in a process that knows the format of its record', LIMITED, async (t) => {
