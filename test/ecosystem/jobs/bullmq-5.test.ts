@@ -15,6 +15,7 @@ import './redis-settings.test.ts';
 import './redis-limits.test.ts';
 import './stored-format.test.ts';
 import './outages.test.ts';
+import './failover.test.ts';
 import './ledger.test.ts';
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
