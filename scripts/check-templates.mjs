@@ -1,6 +1,6 @@
 // Type-checks each template as the project that `rpcnet init` makes of it, against the types in dist.
 import { spawnSync } from 'node:child_process';
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 
@@ -20,10 +20,14 @@ function compiles(template, cwd) {
   for (const name of ['shared', template]) cpSync(join('templates', name), cwd, { recursive: true });
   mkdirSync(join(cwd, 'node_modules'));
   symlinkSync(resolve('.'), join(cwd, 'node_modules/rpcnet'), 'junction');
-  symlinkSync(resolve('node_modules/@types'), join(cwd, 'node_modules/@types'), 'junction');
+  const { dependencies = {} } = JSON.parse(readFileSync(join(cwd, 'package.json'), 'utf8'));
+  for (const name of ['@types', ...Object.keys(dependencies)]) {
+    symlinkSync(resolve('node_modules', name), join(cwd, 'node_modules', name), 'junction');
+  }
+  const projects = ['.', 'page'].filter((folder) => existsSync(join(cwd, folder, 'tsconfig.json')));
   const steps = [
     [resolve('dist/cli/rpcnet-gen.js'), '--input', 'src'],
-    [resolve('node_modules/typescript/bin/tsc'), '--noEmit'],
+    ...projects.map((folder) => [resolve('node_modules/typescript/bin/tsc'), '--noEmit', '-p', folder]),
   ];
   return steps.every((args) => spawnSync(process.execPath, args, { cwd, stdio: 'inherit' }).status === 0);
 }

@@ -7,7 +7,8 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-const env = { ...process.env };
+const { env } = process;
+const givenSeed = env.SEED;
 /** @type {import('node:child_process').ChildProcess | undefined} */
 let cluster;
 let isStopping = false;
@@ -45,7 +46,7 @@ async function restartCluster() {
   // Each start prefers the ports of the previous start, so that an open dashboard stays connected.
   env.PORT = await choosePort('HTTP', env.HTTP_HOST || '127.0.0.1', env.PORT || '8080');
   env.RPCNET_ADMIN = await chooseAddress('dashboard', env.RPCNET_ADMIN || '127.0.0.1:9700');
-  env.SEED = process.env.SEED ?? (await chooseAddress('cluster', env.SEED ?? '127.0.0.1:4001'));
+  env.SEED = givenSeed ?? (await chooseAddress('cluster', env.SEED ?? '127.0.0.1:4001'));
   console.log(`The dashboard is at http://${env.RPCNET_ADMIN}`);
   const started = fork('dist/start.js', { env });
   started.on('exit', () => {
@@ -65,7 +66,7 @@ async function stopCluster() {
 
 /** @returns {string} a line for each source file, which changes whenever that file is saved */
 function readVersion() {
-  return ['package.json', 'tsconfig.json', 'src'].flatMap(versionLines).join('\n');
+  return ['package.json', 'tsconfig.json', 'src', 'page'].flatMap(versionLines).join('\n');
 }
 
 /** @type {(path: string) => string[]} */
