@@ -4,7 +4,7 @@ import { RpcError } from 'rpcnet';
 import { joinCluster } from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
 import { Jobs } from 'rpcnet/jobs';
-import { mediaMethods } from './generated/media/index.ts';
+import { mediaMethods, type Step } from './generated/media/index.ts';
 import { resultsMethods, resultsService } from './generated/results/index.ts';
 import { readResult, removeOldResults } from './storage.ts';
 
@@ -16,18 +16,24 @@ const jobs = new Jobs(node, mediaMethods.convert, {
   redis: process.env.REDIS_URL ?? 'redis://127.0.0.1:6379',
   files: 'media-pool-files',
   keepMs,
+  keepFailed: true,
   // A conversion cannot go on in the middle, so the next worker gets the same request.
   resume: (request) => request,
 });
 setInterval(() => removeOldResults(2 * keepMs).catch(console.error), 60_000).unref();
 
+/** The storage key comes from the job and never from the client, and another tenant's job is NOT_FOUND. */
+async function findResult(id: string, tenant: string): Promise<Extract<Step, { kind: 'finished' }>> {
+  const { state } = await jobs.status(id, { tenant });
+  const last = state === 'succeeded' ? await jobs.result(id, { tenant }) : undefined;
+  if (last?.kind !== 'finished') throw new RpcError('NOT_FOUND', `The job has no result: its state is ${state}`);
+  return last;
+}
+
 const results = resultsService({
-  // The key comes from the job and never from the client, and another tenant's job is NOT_FOUND.
-  async *download(id, _saveAs, { tenant = '' }) {
-    const { state } = await jobs.status(id, { tenant });
-    const last = state === 'succeeded' ? await jobs.result(id, { tenant }) : undefined;
-    if (last?.kind !== 'finished') throw new RpcError('NOT_FOUND', `The job has no result: its state is ${state}`);
-    yield* readResult(last.key);
+  async *download(id, { tenant = '' }) {
+    const { key } = await findResult(id, tenant);
+    yield* readResult(key);
   },
 });
 
@@ -39,8 +45,20 @@ const gateway = new HttpGateway(results, {
     return secret === undefined ? undefined : { tenant: hash('sha256', secret) };
   },
 });
-gateway.routes('/api', jobs.methods, { submit: true, status: true, watch: true, cancel: true, list: true });
-gateway.route('/api/download', resultsMethods.download, { download: ({ request }) => ({ fileName: request.saveAs }) });
+gateway.routes('/api', jobs.methods, {
+  submit: ({ file }) => ({ label: file?.name?.slice(0, 255) || 'file' }),
+  follow: true,
+  list: true,
+  cancel: true,
+  retry: true,
+  remove: true,
+});
+gateway.route('/api/download', resultsMethods.download, {
+  async download({ request, tenant = '' }) {
+    const { saveAs } = await findResult(request.id, tenant);
+    return { fileName: saveAs };
+  },
+});
 console.log(`listening on ${await gateway.listen(`127.0.0.1:${port}`)}`);
 
 node.server.onClose(() => gateway.close({ graceMs: 600_000 }));

@@ -1,8 +1,8 @@
 /** Keeps the results in a folder that workers and gateways share. A bucket would do as well. */
 import { randomUUID } from 'node:crypto';
-import { createReadStream } from 'node:fs';
-import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises';
+import { mkdir, open, readdir, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { RpcError } from 'rpcnet';
 
 const FOLDER = 'media-pool-files/results';
 await mkdir(FOLDER, { recursive: true });
@@ -14,8 +14,12 @@ export async function saveResult(bytes: AsyncIterable<Uint8Array> | string): Pro
   return key;
 }
 
-export function readResult(key: string): AsyncIterable<Uint8Array> {
-  return createReadStream(join(FOLDER, key));
+/** @throws RpcError `NOT_FOUND` if the result has been removed */
+export async function* readResult(key: string): AsyncGenerator<Uint8Array> {
+  const file = await open(join(FOLDER, key)).catch((error: NodeJS.ErrnoException) => {
+    throw error.code === 'ENOENT' ? new RpcError('NOT_FOUND', 'The result has expired') : error;
+  });
+  yield* file.createReadStream();
 }
 
 export async function removeOldResults(ageMs: number): Promise<void> {

@@ -3,11 +3,10 @@ import { createReadStream, openAsBlob } from 'node:fs';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, parse } from 'node:path';
-import { RpcError } from 'rpcnet';
 import { joinCluster } from 'rpcnet/cluster';
 import { poolFetch } from 'rpcnet/models';
 import { ffmpeg } from './ffmpeg.ts';
-import { mediaService } from './generated/media/index.ts';
+import { mediaError, mediaService } from './generated/media/index.ts';
 import { saveResult } from './storage.ts';
 
 const [worker = 'worker-1', seed = '127.0.0.1:4001'] = process.argv.slice(2);
@@ -18,7 +17,9 @@ const media = mediaService({
     try {
       await writeFile(join(folder, 'in'), file);
       yield { kind: 'progress', worker, done: 0 };
-      for await (const done of ffmpeg(folder, settings, signal)) yield { kind: 'progress', worker, done };
+      // For a waveform, ffmpeg does only the first half of the work.
+      const share = settings.output === 'svg' ? 0.5 : 1;
+      for await (const done of ffmpeg(folder, settings, signal)) yield { kind: 'progress', worker, done: done * share };
       const out = join(folder, 'out');
       const key = await saveResult(settings.output === 'svg' ? await drawWaveform(out, signal) : createReadStream(out));
       yield { kind: 'finished', key, saveAs: `${parse(settings.name).name}.${settings.output}` };
@@ -41,6 +42,8 @@ console.log(`${worker} is ready`);
 /** Has a Python worker draw a file of sound. */
 async function drawWaveform(path: string, signal: AbortSignal): Promise<string> {
   const response = await pool('/waveform', { method: 'POST', body: await openAsBlob(path), signal });
-  if (!response.ok) throw new RpcError('UNAVAILABLE', `No waveform was drawn: ${await response.text()}`);
-  return response.text();
+  if (response.ok) return response.text();
+  console.error(`No waveform was drawn: ${await response.text()}`);
+  // After UNAVAILABLE, the job would run ffmpeg again and again. A typed error ends it, and the user can retry.
+  throw mediaError({ reason: 'Waveforms cannot be drawn at the moment. Try again later.' });
 }

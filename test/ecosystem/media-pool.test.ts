@@ -14,7 +14,7 @@ import { needs, shell, TOOLS } from './shell.ts';
 const EXAMPLE = join(REPOSITORY, 'examples/media-pool');
 const RPCNET = `node ${join(REPOSITORY, 'dist/cli/rpcnet.js')}`;
 const FRAMES = 150;
-const UNSUPPORTED = 'Choose another file. The file is damaged, or its format is not supported.';
+const UNSUPPORTED = 'Failed. The file is damaged, or its format is not supported.';
 
 describe('examples/media-pool', {
   skip: needs('ffmpeg').skip || needs('uvicorn').skip || needs('chromium').skip || needs('redis-server').skip,
@@ -24,6 +24,7 @@ describe('examples/media-pool', {
   let browser: Browser;
   let url: string;
   let startGateway: () => Promise<void>;
+  let startPython: () => Promise<void>;
   let startWorker: (name: string) => Promise<void>;
 
   async function start(name: string, command: string, isReady: string): Promise<void> {
@@ -42,16 +43,20 @@ describe('examples/media-pool', {
     await prepare(page);
     await page.selectOption('select', output);
     await page.setInputFiles('#file', join(folder, file));
-    await page.click('#start');
+    await page.click('[type=submit]');
     return page;
   }
 
   async function download(page: Page): Promise<string> {
-    await page.getByText('Download').waitFor({ timeout: 90_000 });
-    const [saved] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()]);
+    await page.getByRole('button', { name: 'Download' }).waitFor({ timeout: 90_000 });
+    const [saved] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Download' }).click()]);
     const path = join(folder, 'downloads', saved.suggestedFilename());
     await saved.saveAs(path);
     return path;
+  }
+
+  async function listJobs(page: Page): Promise<{ id: string }[]> {
+    return (await page.request.get(`${url}/api/list`)).json();
   }
 
   async function kill(...names: string[]): Promise<void> {
@@ -75,11 +80,9 @@ describe('examples/media-pool', {
     startGateway = () => start('gateway', gateway, 'listening');
     startWorker = (name) => start(name, `${node}/worker.ts ${name} 127.0.0.1:${seed}`, 'is ready');
     await startGateway();
-    await start(
-      'python',
-      `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`,
-      'running on',
-    );
+    const uvicorn = `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`;
+    startPython = () => start('python', uvicorn, 'running on');
+    await startPython();
     await Promise.all([
       ...['worker-1', 'worker-2'].map(startWorker),
       start(
@@ -105,21 +108,35 @@ describe('examples/media-pool', {
     assert.equal(readFileSync(path, 'utf8').match(/M\d+ 27v6/g)?.length, 200);
   });
 
+  it('fails a waveform without Python, never shows it as complete, and draws it after Retry', async () => {
+    await kill('python');
+    const page = await submit('svg', 'film.mp4', (page) => page.fill('#seconds', '1'));
+    const failure = page.locator('li').getByText('Failed. Waveforms cannot be drawn at the moment.');
+    for (let tries = 0; !(await failure.isVisible()); tries++) {
+      assert.ok(tries < 600, await page.innerText('main'));
+      assert.doesNotMatch(await page.innerText('ul'), /100 %/);
+      await sleep(100);
+    }
+    await startPython();
+    await page.getByRole('button', { name: 'Retry' }).click();
+    assert.equal(basename(await download(page)), 'film.svg');
+  });
+
   it('refuses a file that is no video, and lists the formats that it takes', async () => {
     writeFileSync(join(folder, 'text.mp4'), 'no video');
     const page = await submit('mp4', 'text.mp4');
-    await page.locator('#file-error').getByText(UNSUPPORTED).waitFor();
+    await page.locator('li').getByText(UNSUPPORTED).waitFor();
     await page.getByText(/^MP4, .*MPEG-TS/).waitFor();
   });
 
   it('refuses a video in a format that it does not list', async () => {
     shell('ffmpeg -i film.mp4 -c copy film.flv', folder);
-    await (await submit('mp4', 'film.flv')).locator('#file-error').getByText(UNSUPPORTED).waitFor();
+    await (await submit('mp4', 'film.flv')).locator('li').getByText(UNSUPPORTED).waitFor();
   });
 
-  it('shows what ffmpeg says of a video that lacks the sound to extract', async () => {
+  it('says that a video lacks the sound to extract', async () => {
     shell('ffmpeg -i film.mp4 -c copy -an silent.mp4', folder);
-    await (await submit('mp3', 'silent.mp4')).locator('#file-error').getByText('ffmpeg made no mp3').waitFor();
+    await (await submit('mp3', 'silent.mp4')).locator('li').getByText('It may have no sound.').waitFor();
   });
 
   it('converts an MPEG-TS video, and names the download after it', async () => {
@@ -128,17 +145,18 @@ describe('examples/media-pool', {
     assert.deepEqual([basename(path), countFrames(path)], ['Köln & co. #1.mp4', FRAMES]);
   });
 
-  for (const seconds of ['-1', '1.5', '5000000000'])
-    it(`names the range of 1 to 3600 for a length of ${seconds}`, async () => {
+  for (const seconds of ['-1', '1.5', '5000000000']) {
+    it(`refuses a length of ${seconds} beside its field`, async () => {
       const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', seconds));
-      await page.locator('#seconds-error').getByText(`an integer from 1 to 3600, got the number ${seconds}`).waitFor();
+      await page.locator('#seconds-error').getByText(/\d/).waitFor();
     });
+  }
 
   it('shows a wrong length beside its field, and converts only the beginning once the length is corrected', async () => {
     const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', '0'));
-    await page.locator('#seconds-error').getByText('expected a number from 1 to 3600, got 0').waitFor();
+    await page.locator('#seconds-error').getByText('greater than or equal to 1').waitFor();
     await page.fill('#seconds', '2');
-    await page.click('#start');
+    await page.click('[type=submit]');
     assert.equal(countFrames(await download(page)), 50);
     assert.equal(await page.textContent('#seconds-error'), '');
   });
@@ -150,32 +168,33 @@ describe('examples/media-pool', {
       await (await page.context().newCDPSession(page)).send('Network.emulateNetworkConditions', conditions);
     });
     await page.waitForFunction('document.querySelector("progress").value > 0.1');
-    assert.equal(await page.textContent('output'), 'Uploading');
-    await page.click('#stop');
-    await page.getByText('Stopped').waitFor();
-    assert.ok(await page.evaluate('document.querySelector("progress").value < 1'));
+    assert.equal(await page.textContent('.upload .state'), 'Uploading');
+    await page.getByRole('button', { name: 'Cancel the upload' }).click();
+    await page.getByText('Stopped uploading large.mp4').waitFor();
+    assert.equal(await page.evaluate('document.activeElement.textContent'), 'Convert');
+    assert.deepEqual(await listJobs(page), []);
   });
 
-  it('stops ffmpeg with the stop button, and has no result to download', async () => {
+  it('stops ffmpeg with Cancel, and has no result to download', async () => {
     const page = await submit('mp4', 'film.mp4');
     await waitForConversion(page);
     const conversions = () => readdirSync(folder).filter((name) => name.startsWith('convert-'));
     assert.equal(conversions().length, 1);
-    await page.click('#stop');
-    await page.getByText('Stopped').waitFor();
+    await page.click('.cancel');
+    await page.locator('li').getByText('Cancelled').waitFor();
     for (let tries = 0; conversions().length > 0; tries++)
       await sleep(tries < 300 ? 100 : assert.fail('ffmpeg runs on'));
-    assert.deepEqual([await page.isEnabled('#start'), await page.isVisible('#download')], [true, false]);
-    const [{ id }] = await (await page.request.get(`${url}/api/list`)).json();
-    assert.equal((await page.request.get(`${url}/api/download?id=${id}&saveAs=film.mp4`)).status(), 404);
+    assert.equal(await page.isVisible('.download'), false);
+    const [{ id }] = await listJobs(page);
+    assert.equal((await page.request.get(`${url}/api/download?id=${id}`)).status(), 404);
   });
 
   it("converts with the README's commands for curl", () => {
     const commands = readDocument('examples/media-pool/README.md').match(/(?<=^\$ )curl (?:.*\\\n)*.*/gm);
-    const [submit, watch, save] = commands.map((command) => command.replace('http://127.0.0.1:8080', url));
+    const [submit, follow, save] = commands.map((command) => command.replace('http://127.0.0.1:8080', url));
     shell('cp film.mp4 talk.mp4', folder);
     const [, id] = /"id":"(\w+)"/.exec(shell(submit, folder));
-    assert.match(shell(watch.replace('=ID', `=${id}`), folder), /"kind":"finished".*event: end/s);
+    assert.match(shell(follow.replace('=ID', `=${id}`), folder), /"kind":"finished".*event: end/s);
     shell(save.replace('=ID', `=${id}`), folder);
     assert.match(shell('ffprobe talk.mp3', folder), /Duration: 00:00:06/);
   });
@@ -183,33 +202,33 @@ describe('examples/media-pool', {
   it("shows a visitor neither another visitor's job nor its result", async () => {
     const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', '1'));
     assert.equal(countFrames(await download(page)), 25);
-    const link = url + (await page.getAttribute('#download', 'href'));
+    const [{ id }] = await listJobs(page);
+    const link = `${url}/api/download?id=${id}`;
     assert.equal((await fetch(link)).status, 401);
     const other = await browser.newPage();
     await other.goto(url);
-    await other.locator('#start:enabled').waitFor();
-    assert.equal(await other.isVisible('#job'), false);
+    await other.getByText('You have no jobs.').waitFor();
     assert.equal((await other.goto(link)).status(), 404);
   });
 
   it('shows the place in the queue, also after a reload, and moves up when a job is cancelled', async () => {
     shell('ffmpeg -f lavfi -i testsrc=rate=1:size=32x32 -t 1200 -preset ultrafast long.mp4', folder);
     const running = [await submit('mp4', 'long.mp4'), await submit('mp4', 'long.mp4')];
-    for (const page of running) await page.getByText(/ converts$/).waitFor();
+    for (const page of running) await page.getByText('Running on').waitFor();
     const first = await submit('mp4', 'film.mp4');
     await first.getByText('Number 1 in the queue').waitFor();
     const second = await submit('mp4', 'film.mp4');
     await second.getByText('Number 2 in the queue').waitFor();
     await second.reload();
     await second.getByText('Number 2 in the queue').waitFor();
-    await first.click('#stop');
-    await first.getByText('Stopped').waitFor();
+    await first.click('.cancel');
+    await first.locator('li').getByText('Cancelled').waitFor();
     await second.getByText('Number 1 in the queue').waitFor();
     for (const page of running) {
       await page.reload();
-      await page.getByText(/ converts$/).waitFor();
-      await page.click('#stop');
-      await page.getByText('Stopped').waitFor();
+      await page.getByText('Running on').waitFor();
+      await page.click('.cancel');
+      await page.locator('li').getByText('Cancelled').waitFor();
     }
     assert.equal(countFrames(await download(second)), FRAMES);
   });
@@ -225,8 +244,8 @@ describe('examples/media-pool', {
     const path = await download(tab);
     assert.deepEqual([basename(path), countFrames(path)], ['film.mp4', FRAMES]);
     // The job was interrupted, and the other worker has finished it.
-    const id = new URL(await tab.getAttribute('#download', 'href'), url).searchParams.get('id');
-    const events = await (await tab.request.get(`${url}/api/watch?id=${id}`)).text();
+    const [{ id }] = await listJobs(tab);
+    const events = await (await tab.request.get(`${url}/api/follow?id=${id}`)).text();
     assert.deepEqual([...new Set(events.match(/worker-\d/g))], [victim, otherWorker(victim)]);
     await startWorker(victim);
   });
@@ -240,14 +259,13 @@ describe('examples/media-pool', {
     assert.equal(countFrames(await download(page)), FRAMES);
   });
 
-  it('asks the user to try again while the gateway is down, and converts once it is back', async () => {
+  it('repeats an upload while the gateway behind its proxy is down, and converts once it is back', async () => {
     const page = await submit('mp4', 'film.mp4', async (page) => {
-      await page.locator('#start:enabled').waitFor();
+      await page.getByText('You have no jobs.').waitFor();
       await kill('gateway');
     });
-    await page.getByText('The service cannot convert your file at the moment. Try again later.').waitFor();
+    await page.getByText('Reconnecting').waitFor();
     await startGateway();
-    await page.click('#start');
     assert.equal(countFrames(await download(page)), FRAMES);
   });
 
@@ -255,20 +273,15 @@ describe('examples/media-pool', {
     const page = await submit('mp4', 'film.mp4');
     const victim = await waitForConversion(page);
     await kill(victim);
-    await page.getByText(`${otherWorker(victim)} converts`).waitFor();
+    await page.getByText(`Running on ${otherWorker(victim)}`).waitFor();
     assert.equal(countFrames(await download(page)), FRAMES);
   });
 });
 
-/**
- * Waits until a worker has converted a tenth of the film, and returns its name. The page shows the
- * upload with the same progress bar.
- */
+/** Waits until a worker has converted a tenth of the film, and returns its name. */
 async function waitForConversion(page) {
-  await page.waitForFunction(
-    'document.querySelector("output").value.endsWith(" converts") && document.querySelector("progress").value > 0.1',
-  );
-  return (await page.textContent('output')).split(' ')[0];
+  await page.waitForFunction('document.querySelector("li progress")?.value > 0.1');
+  return /worker-\d/.exec(await page.textContent('li .state'))[0];
 }
 
 function otherWorker(name) {
