@@ -1,6 +1,6 @@
 // A job as Redis holds it. `job-script.lua` writes these fields, and has the table of the states.
 import type { ErrorCode } from '../../base/errors/codes.ts';
-import type { JobState, JobStatus } from './job-methods.ts';
+import type { JobState } from './job-methods.ts';
 
 /** The version of a job's record. A process leaves the jobs of a higher version alone. */
 export const RECORD_FORMAT = 1;
@@ -12,7 +12,11 @@ export interface JobRecord {
   /** The stored name of the user who owns the job. The records of 0.10.0 have none. */
   readonly user?: string;
   readonly state: JobState;
+  /** Set while the run of a running job waits for a worker. Callers then see the job as waiting. */
+  readonly lacksWorker?: true;
   readonly submittedAt: number;
+  readonly startedAt?: number;
+  readonly endedAt?: number;
   /** Names the definition of the method with which the job was submitted. */
   readonly fingerprint: string;
   /** The name of the upload, or an empty string. */
@@ -30,6 +34,10 @@ export interface JobRecord {
 export interface StoredJob extends JobRecord {
   /** From 1 for a waiting job, and otherwise 0. */
   readonly position: number;
+  /** Whether the job waits behind its tenant's cap, and not in the queue. */
+  readonly isHeld: boolean;
+  /** The packed label, which is missing or empty if the job has none. */
+  readonly label: Buffer | null;
   /** The packed error of a job that has failed. */
   readonly error: Buffer | null | undefined;
   /** The encoded items that the read has asked for. A read returns only a few at a time. */
@@ -58,9 +66,4 @@ export interface StartedJob extends JobRecord {
 
 export function isOpen({ state }: Pick<JobRecord, 'state'>): boolean {
   return state === 'waiting' || state === 'running';
-}
-
-/** Returns the fields that a caller may see. */
-export function toStatus({ id, state, position, items, code, submittedAt }: StoredJob): JobStatus {
-  return { id, state, ...(position && { position }), items, ...(code && { code }), submittedAt };
 }

@@ -11,6 +11,7 @@ import './pauses.test.ts';
 import './shutdown.test.ts';
 import './on-end.test.ts';
 import './retry.test.ts';
+import './follow.test.ts';
 import './redis-settings.test.ts';
 import './redis-limits.test.ts';
 import './stored-format.test.ts';
