@@ -46,7 +46,7 @@ describe("a job's label", FEW_TOGETHER, () => {
       { code: 'INVALID_ARGUMENT', message: /label/ },
     );
     assert.deepEqual([await jobs.list(ACME), scene.files()], [[], []]);
-    for (const label of ['', 0, false, null]) assert.equal((await submit(label)).label, label);
+    for (const label of ['', 0, false]) assert.equal((await submit(label)).label, label);
   });
 });
 

@@ -46,10 +46,14 @@ describe('a method that runs as a job', TOGETHER, () => {
     assert.deepEqual(job, { id, state: 'waiting', position: 1, items: 0, submittedAt });
     assert.ok(submittedAt >= before && submittedAt <= Date.now());
     await scene.worker();
-    await until(() => jobs.status(id, ACME), { id, state: 'running', items: 0, submittedAt });
+    await until(() => scene.starts().length, 1);
+    const { startedAt } = await jobs.status(id, ACME);
+    await until(() => jobs.status(id, ACME), { id, state: 'running', items: 0, submittedAt, startedAt });
     scene.release();
     assert.equal(await jobs.result(id, ACME), 'done a');
-    assert.deepEqual(await jobs.status(id, ACME), { id, state: 'succeeded', items: 1, submittedAt });
+    const { endedAt, ...ended } = await jobs.status(id, ACME);
+    assert.deepEqual(ended, { id, state: 'succeeded', items: 1, submittedAt, startedAt });
+    assert.ok(submittedAt <= startedAt && startedAt <= endedAt);
     assert.deepEqual(await collect(jobs.watch(id, ACME)), ['done a']);
     assert.equal(scene.starts().length, 1);
   });

@@ -82,7 +82,24 @@ const IN_NODE = `import type { ClusterNode, Pool } from 'rpcnet/cluster';
   gateway.routes('/convert', convert.methods, { submit: { maxFileBytes: 1 }, status: true, watch: true, result: true, cancel: true, list: true });
   gateway.routes('/parse', parse.methods, { submit: () => ({ tenant }), watch: () => ({ tenant }) });
   // @ts-expect-error: jobs have no such method
-  gateway.routes('/order', order.methods, { remove: true });`;
+  gateway.routes('/order', order.methods, { pause: true });
+
+  type Label = { name: string };
+  const named = new Jobs<typeof shopMethods.convert, Label>(node, shopMethods.convert, { redis, onEnd: ({ label }) => label?.name.trim() });
+  await named.submit({ first: 0 }, { tenant, file, label: { name: 'a' } });
+  (await named.list({ tenant, state: 'failed' })) satisfies JobStatus<Label>[];
+  for await (const event of named.follow(job.id, { tenant })) {
+    if (event.kind === 'item') true satisfies Same<typeof event.item.at, Date>;
+    else true satisfies Same<typeof event.status.label, Label | undefined>;
+  }
+  gateway.routes('/named', named.methods, { submit: ({ file }) => ({ label: { name: file?.name ?? '' } }), follow: true, remove: true });
+  gateway.route('/submit', order.methods.submit, { options: async () => ({ label: 'a', timeoutMs: 1 }) });
+  // @ts-expect-error: a wrong label
+  named.submit({ first: 0 }, { tenant, file, label: 'a' });
+  // @ts-expect-error: a wrong label from a route
+  gateway.routes('/named', named.methods, { submit: () => ({ label: 'a' }) });
+  // @ts-expect-error: only submit takes a label
+  gateway.routes('/order', order.methods, { retry: () => ({ label: 'a' }) });`;
 
 const IN_PAGE = `import { httpClient } from 'rpcnet/browser';
   import type { JobMethods } from 'rpcnet/jobs';
@@ -95,6 +112,11 @@ const IN_PAGE = `import { httpClient } from 'rpcnet/browser';
   const { id, position } = await api.call('submit', { first: 0 }, { file });
   true satisfies Same<[typeof id, typeof position], [string, number | undefined]>;
   for await (const { at, index } of api.stream('watch', { id, from: 1 })) true satisfies Same<[typeof at, typeof index], [string, number]>;
+  for await (const event of httpClient<JobMethods<typeof shopMethods.convert, { at: Date }>>('/').stream('follow', { id })) {
+    if (event.kind === 'item') true satisfies Same<typeof event.item.at, string>;
+    else event.status.label?.at satisfies string | undefined;
+  }
+  await api.call('list', { state: 'failed' });
   (await api.call('list')).map(({ state }) => state === 'cancelled');
   await api.call('cancel', { id }).catch((error) => api.isError(error) && error.details?.left.toFixed());
   // @ts-expect-error: a wrong request
