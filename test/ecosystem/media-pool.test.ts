@@ -49,7 +49,10 @@ describe('examples/media-pool', {
 
   async function download(page: Page): Promise<string> {
     await page.getByRole('button', { name: 'Download' }).waitFor({ timeout: 90_000 });
-    const [saved] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Download' }).click()]);
+    const [saved] = await Promise.all([
+      page.waitForEvent('download'),
+      page.getByRole('button', { name: 'Download' }).click(),
+    ]);
     const path = join(folder, 'downloads', saved.suggestedFilename());
     await saved.saveAs(path);
     return path;
@@ -113,8 +116,8 @@ describe('examples/media-pool', {
     const page = await submit('svg', 'film.mp4', (page) => page.fill('#seconds', '1'));
     const failure = page.locator('li').getByText('Failed. Waveforms cannot be drawn at the moment.');
     for (let tries = 0; !(await failure.isVisible()); tries++) {
-      assert.ok(tries < 600, await page.innerText('main'));
-      assert.doesNotMatch(await page.innerText('ul'), /100 %/);
+      assert.ok(tries < 600, await page.textContent('main'));
+      assert.doesNotMatch(await page.textContent('ul'), /100 %/);
       await sleep(100);
     }
     await startPython();

@@ -3,9 +3,7 @@
  * `fetch` cannot do that, so this one uses `XMLHttpRequest`. It buffers the response, so use it
  * only for a call with one result.
  */
-export function fetchWithProgress(
-  onProgress: (share: number) => void,
-): (url: string, init: RequestInit) => Promise<Response> {
+export function fetchWithProgress(onProgress: (share: number) => void): (url: string, init: RequestInit) => Promise<Response> {
   return (url, { method = 'POST', headers, body, signal, credentials }) =>
     new Promise((resolve, reject) => {
       const request = new XMLHttpRequest();

@@ -1,6 +1,6 @@
 /** Shows the jobs of a feed, with their buttons. */
 import { createElement, find, keepTabOpen, setHidden, setText, showProgress } from './elements.ts';
-import { cancel, download, remove, retry } from './job-actions.ts';
+import { cancel, download, type Outcome, remove, retry } from './job-actions.ts';
 import { isOpen, type Job, type JobFeed } from './job-feed.ts';
 
 export class JobList {
@@ -39,11 +39,7 @@ export class JobList {
     setText(find(this.#section, '.connection'), isEmpty ? 'You have no jobs.' : CONNECTION_TEXTS[connection]);
     this.#section.dataset.connection = connection;
     setHidden(find(this.#section, '.login'), connection !== 'loggedOut', this.#heading);
-    setHidden(find(this.#section, '.older'), !hasOlder || jobs.size === 0, this.#rows.get(this.#lastId) ?? this.#heading);
-  }
-
-  get #lastId(): string {
-    return [...this.#feed.jobs.keys()].at(-1) ?? '';
+    setHidden(find(this.#section, '.older'), !hasOlder || jobs.size === 0, (list.lastElementChild ?? this.#heading) as HTMLElement);
   }
 
   #createRow({ status }: Job): HTMLElement {
@@ -55,7 +51,8 @@ export class JobList {
     for (const action of ACTIONS) {
       const button = createElement(`<button type="button" class="${action.name.toLowerCase()}">${action.name}</button>`);
       button.setAttribute('aria-label', `${action.name} ${label}`);
-      button.onclick = () => this.#act(id, label, action);
+      // The second click of a double click could hit the button that has moved up, and remove another job.
+      button.onclick = ({ detail: clicks }) => clicks < 2 && this.#act(id, label, action);
       find(row, '.actions').append(button);
     }
     this.#rows.set(id, row);
@@ -68,7 +65,8 @@ export class JobList {
     const isUnknown = isOpen(job.status) && this.#feed.connection !== 'online';
     const text = isUnknown ? 'Reconnecting…' : describe(job);
     // Screen readers hear of a job's end, but not of each position and percentage.
-    if (row.dataset.state && row.dataset.state !== state && !isOpen(job.status)) setText(find(this.#section, '.news'), `${label}: ${text}`);
+    const hasJustEnded = row.dataset.state !== undefined && row.dataset.state !== state && !isOpen(job.status);
+    if (hasJustEnded) setText(find(this.#section, '.news'), `${label}: ${text}`);
     row.dataset.state = state;
     setText(find(row, '.state'), pending?.pendingText ?? text);
     const hasBar = state === 'running' && !isUnknown && !pending;
@@ -91,12 +89,13 @@ export class JobList {
     this.#render();
     const work = action.run(id);
     // Some browsers take a download for leaving the page.
-    const problem = await (action.run === download ? work : keepTabOpen(work));
+    const { problem, nextId = '' } = await (action.run === download ? work : keepTabOpen(work));
     if (problem) setText(alert, `${label}: ${problem}`);
     const reloaded = this.#feed.reload();
     if (!problem) await reloaded;
     this.#pending.delete(id);
     this.#render();
+    if (this.#rows.get(id)?.contains(document.activeElement)) this.#rows.get(nextId)?.focus();
   }
 }
 
@@ -121,7 +120,7 @@ interface Action {
   /** The states in which a job has this button. */
   states: Job['status']['state'][];
   pendingText?: string;
-  run(id: string): Promise<string | undefined>;
+  run(id: string): Promise<Outcome>;
 }
 
 const ACTIONS: Action[] = [
