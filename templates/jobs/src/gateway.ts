@@ -10,6 +10,7 @@ import { startWebServer } from './web-server.ts';
 const node = await joinCluster(gatewaySettings);
 const gateway = routes(createJobs(node));
 const server = await startWebServer(gateway);
+removeOldResults().catch(console.error);
 setInterval(() => removeOldResults().catch(console.error), 600_000).unref();
 
 // At a shutdown, the gateway finishes its running requests first.
