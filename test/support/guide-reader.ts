@@ -11,7 +11,10 @@ import { ReadmeProject } from '../e2e/readme-project.ts';
 import { REPOSITORY, readDocument } from '../unit/docs/markdown.ts';
 import { freePorts } from './free-ports.ts';
 
-export const GUIDE_PAGES = readdirSync(join(REPOSITORY, 'docs/guide')).sort();
+/** The page on jobs starts another project, which needs the npm registry, so test/ecosystem follows it. */
+export const GUIDE_PAGES = readdirSync(join(REPOSITORY, 'docs/guide'))
+  .filter((page) => page !== '10-jobs.md')
+  .sort();
 
 export class GuideReader {
   project;
