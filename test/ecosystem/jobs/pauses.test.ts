@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { library } from './installed.ts';
@@ -78,6 +79,11 @@ describe('the run of a job', { ...TOGETHER, concurrency: 2 }, () => {
     for (const [what, chosenResume, state] of [
       ['begins its pauses again once it has advanced', resume, 'waiting'],
       ['does not begin its pauses again if resume only repeats the request', (request) => request, 'failed'],
+      [
+        'does not take a fresh token of resume for progress',
+        (request) => ({ ...request, padding: randomUUID() }),
+        'failed',
+      ],
     ]) {
       it(what, LIMITED, async (t) => {
         const scene = await startScene(t);

@@ -22,7 +22,7 @@ async function beginDrain(node): Promise<() => Promise<void>> {
 
 describe('a closing process', TOGETHER, () => {
   it('does not wait beyond its grace period for a submission whose file never ends', LIMITED, async (t) => {
-    const scene = await startScene(t);
+    const scene = await startScene(t, { redis: [] });
     const node = await scene.join();
     const jobs = scene.jobs('digest', { target: node });
     const file = new PassThrough();
@@ -30,9 +30,20 @@ describe('a closing process', TOGETHER, () => {
     const submitted = jobs.submit(undefined, { ...ACME, file }).catch((error) => error);
     await until(() => scene.files().length, 1);
     await node.close(SHORT_GRACE);
+    // The only client is the one that asks.
+    await until(() => scene.redis.info('connected_clients'), '1');
     file.destroy(new Error('The uploader has gone'));
     assert.match((await submitted).message, /The uploader has gone/);
     assert.deepEqual(scene.files(), []);
+  });
+
+  it("is not kept waiting by a stalled file once the submission's signal has aborted", LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const file = new PassThrough();
+    const submitted = scene.jobs('digest').submit(undefined, { ...ACME, file, signal: AbortSignal.timeout(500) });
+    await assert.rejects(submitted, { code: 'DEADLINE_EXCEEDED' });
+    file.end('Too late');
+    await until(() => scene.files(), []);
   });
 
   it('hands back a running job with resume, more often than a job may lose its runner', LIMITED, async (t) => {
