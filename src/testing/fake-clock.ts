@@ -2,6 +2,7 @@ import type { Clock, Random, ScheduledTask } from '../base/interfaces/environmen
 import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import { partitionPoint } from '../base/util/lists.ts';
 
+/** The options of a {@link FakeClock}. */
 export interface FakeClockOptions {
   /** The initial value of {@link FakeClock.now}, in milliseconds. Default 0. */
   readonly nowMs?: number;

@@ -106,9 +106,13 @@ export interface Logger {
    * This property is read when a server or client is created.
    */
   readonly level?: string;
+  /** Logs a detail that helps with debugging, such as a single call. */
   debug(message: string, fields?: LogFields): void;
+  /** Logs an event of normal operation. */
   info(message: string, fields?: LogFields): void;
+  /** Logs a problem that may need attention. */
   warn(message: string, fields?: LogFields): void;
+  /** Logs a failure. */
   error(message: string, fields?: LogFields): void;
 }
 

@@ -5,6 +5,7 @@ import { expectInteger, expectNames, expectText, invalidArgument } from '../../b
 import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
 import { ANY_NODE, nodeName } from '../../base/util/node-names.ts';
 
+/** The names and the lifetime of a development certificate. */
 export interface DevelopmentCertificateOptions {
   /** DNS names and IP addresses, in addition to `localhost`, `127.0.0.1` and `::1`. */
   readonly hosts?: readonly string[];
