@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { API_ENTRIES } from '../api-entries.mjs';
+import { MINI_SEARCH } from '../search.mjs';
 
 /** A page's name in the sidebar is its title. */
 const titleOf = (page) => /^# (.*)/m.exec(readFileSync(`${page}.md`, 'utf8'))[1];
@@ -58,15 +59,7 @@ export default {
   vite: { build: { chunkSizeWarningLimit: 2_000, assetsInlineLimit: 0 } },
   themeConfig: {
     logo: '/icon.svg',
-    search: {
-      provider: 'local',
-      options: {
-        detailedView: true,
-        miniSearch: {
-          searchOptions: { boostDocument: (id) => (/^\/(api|CHANGELOG|docs\/internals)/.test(id) ? 0.3 : 1) },
-        },
-      },
-    },
+    search: { provider: 'local', options: { detailedView: true, miniSearch: MINI_SEARCH } },
     outline: [2, 3],
     nav: [
       { text: 'Guide', link: '/docs/guide/1-first-cluster', activeMatch: '/docs/guide/' },

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';
+
+const API_PAGES = join(REPOSITORY, 'site/pages/api');
 
 describe('the site of the manual', needs('chromium'), () => {
   const errors: string[] = [];
@@ -51,6 +53,30 @@ describe('the site of the manual', needs('chromium'), () => {
       await page.locator(`.results > li:first-child a[href^="/docs/${path}.html"]`).first().waitFor();
     });
 
+  it('lists the API page first in a search for the name of any class, and of other exports', async () => {
+    const classes = apiPages().filter((file) => file.includes('/classes/'));
+    assert.ok(classes.includes('rpcnet/jobs/classes/Jobs.md'), classes.join());
+    const others = [
+      'rpcnet/cluster/functions/joinCluster.md',
+      'rpcnet/cluster/interfaces/Pool.md',
+      'rpcnet/jobs/type-aliases/JobSubmitOptions.md',
+      'rpcnet/variables/ERROR_CODES.md',
+    ];
+    await page.goto('/', { waitUntil: 'networkidle' });
+    await page.getByRole('button', { name: 'Search' }).click();
+    for (const file of [...classes, ...others]) {
+      await page.getByRole('searchbox').fill(basename(file, '.md'));
+      await page.locator(`.results > li:first-child > a[href^="/api/${file.slice(0, -3)}.html#"]`).waitFor();
+    }
+  });
+
+  it('lists the manual first in a search for a word that differs from a class only in case', async () => {
+    await page.goto('/', { waitUntil: 'networkidle' });
+    await page.getByRole('button', { name: 'Search' }).click();
+    await page.getByRole('searchbox').fill('jobs');
+    await page.locator('.results > li:first-child > a[href^="/docs/"][href*="job"]').waitFor();
+  });
+
   it('has the doc comments as reference', async () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
@@ -89,3 +115,8 @@ describe('the site of the manual', needs('chromium'), () => {
     assert.deepEqual(errors, []);
   });
 });
+
+/** The Markdown files of the API reference, which the build has written. */
+function apiPages(): string[] {
+  return readdirSync(API_PAGES, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.md'));
+}
