@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
-import { readdirSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { RunningProgram } from '../e2e/readme-project.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
+import { hiddenObjectTypes, undescribedFunctions } from './api-page.ts';
 import { needs, shell } from './shell.ts';
 
 const API_PAGES = join(REPOSITORY, 'site/pages/api');
@@ -77,6 +78,25 @@ describe('the site of the manual', needs('chromium'), () => {
     await page.locator('.results > li:first-child > a[href^="/docs/"][href*="job"]').waitFor();
   });
 
+  it('describes every function and method of every entry point', () => {
+    assert.deepEqual(findInApiPages(undescribedFunctions), []);
+  });
+
+  it('shows the properties of every object type', () => {
+    const declaredAsObject = [
+      'rpcnet/cluster/interfaces/PickContext.md: pool',
+      'rpcnet/http/classes/HttpGateway.md: document',
+      'rpcnet/jobs/interfaces/JobsOptions.md: redis',
+    ];
+    assert.deepEqual(findInApiPages(hiddenObjectTypes).sort(), declaredAsObject);
+  });
+
+  it('shows an object type at the end of a table cell, where Markdown takes braces for attributes', async () => {
+    await page.goto('/api/rpcnet/codegen/functions/watchDefinitions.html');
+    const type = await page.locator('.vp-doc td').last().textContent();
+    assert.match(type ?? '', /& \{\s+options: .*GenerateOptions.*\}$/);
+  });
+
   it('has the doc comments as reference', async () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
@@ -119,4 +139,11 @@ describe('the site of the manual', needs('chromium'), () => {
 /** The Markdown files of the API reference, which the build has written. */
 function apiPages(): string[] {
   return readdirSync(API_PAGES, { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.md'));
+}
+
+function findInApiPages(find: (markdown: string) => string[]): string[] {
+  return apiPages().flatMap((file) => {
+    const names = find(readFileSync(join(API_PAGES, file), 'utf8'));
+    return names.map((name) => `${file}: ${name}`);
+  });
 }
