@@ -60,6 +60,12 @@ export default {
   themeConfig: {
     logo: '/icon.svg',
     search: { provider: 'local', options: { detailedView: true, miniSearch: MINI_SEARCH } },
+    notFound: {
+      title: 'Page not found',
+      quote: 'The manual has no page at this address. The page may have moved, so try the search.',
+      linkText: 'Go to the home page',
+      linkLabel: 'Go to the home page',
+    },
     outline: [2, 3],
     nav: [
       { text: 'Guide', link: '/docs/guide/1-first-cluster', activeMatch: '/docs/guide/' },

@@ -97,6 +97,23 @@ describe('the site of the manual', needs('chromium'), () => {
     assert.match(type ?? '', /& \{\s+options: .*GenerateOptions.*\}$/);
   });
 
+  for (const path of ['/nowhere', '/docs/guide/nowhere.html', '/docs/guide/', '/docs/nowhere.png', '/100%'])
+    it(`answers ${path} with the status 404 and its own page`, async () => {
+      // The browser logs the status as an error, which the shared page would record.
+      const lostPage = await browser.newPage();
+      const response = await lostPage.goto(`http://127.0.0.1:${port}${path}`);
+      assert.equal(response?.status(), 404);
+      await lostPage.getByRole('heading', { name: 'Page not found' }).waitFor();
+      await lostPage.getByRole('link', { name: 'Go to the home page' }).click();
+      await lostPage.getByRole('link', { name: 'Get started' }).waitFor();
+      await lostPage.close();
+    });
+
+  it('serves a page without its extension, and with a query', async () => {
+    for (const path of ['/docs/concepts', '/docs/concepts.html?from=chat', '/api/?from=chat'])
+      assert.equal((await page.request.get(path)).status(), 200, path);
+  });
+
   it('has the doc comments as reference', async () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
