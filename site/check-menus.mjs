@@ -16,6 +16,7 @@ export function checkMenus({ nav, sidebar }, folder) {
     );
 }
 
-function linksOf(entries) {
+/** The links of menu entries, at any depth. */
+export function linksOf(entries) {
   return entries.flatMap(({ link, items = [] }) => [...(link === undefined ? [] : [link]), ...linksOf(items)]);
 }

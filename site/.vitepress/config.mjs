@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { API_ENTRIES } from '../api-entries.mjs';
+import { linksOf } from '../check-menus.mjs';
 import { MINI_SEARCH } from '../search.mjs';
 
 /** A page's name in the sidebar is its title. */
@@ -39,6 +40,13 @@ const internals = group(
   ['README', ...listed].map((page) => posix.join('docs/internals', page)),
 );
 
+const sidebar = {
+  ...Object.fromEntries(internals.items.map(({ link }) => [link, [internals]])),
+  '/api/': [{ text: 'API reference', items: API_ENTRIES.map(({ name }) => ({ text: name, link: `/api/${name}/` })) }],
+  '/': manual,
+};
+const sidebarLinks = new Set(linksOf(Object.values(sidebar).flat()));
+
 export default {
   title: 'RpcNet',
   description: 'Typed RPC for Node.js, with a cluster built in.',
@@ -57,6 +65,11 @@ export default {
   },
   // The search index is large, and loaded only for a search.
   vite: { build: { chunkSizeWarningLimit: 2_000, assetsInlineLimit: 0 } },
+  // For a page outside the sidebar, VitePress would offer the sidebar's first page as the next one.
+  transformPageData: ({ relativePath, frontmatter }) => {
+    const link = `/${relativePath.replace(/(index)?\.md$/, '')}`;
+    if (!sidebarLinks.has(link) && link !== '/api/') frontmatter.next = false;
+  },
   themeConfig: {
     logo: '/icon.svg',
     search: { provider: 'local', options: { detailedView: true, miniSearch: MINI_SEARCH } },
@@ -75,12 +88,6 @@ export default {
       { text: 'Internals', link: '/docs/internals/README' },
       { text: 'Changelog', link: '/CHANGELOG' },
     ],
-    sidebar: {
-      ...Object.fromEntries(internals.items.map(({ link }) => [link, [internals]])),
-      '/api/': [
-        { text: 'API reference', items: API_ENTRIES.map(({ name }) => ({ text: name, link: `/api/${name}/` })) },
-      ],
-      '/': manual,
-    },
+    sidebar,
   },
 };

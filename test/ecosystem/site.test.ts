@@ -130,6 +130,13 @@ describe('the site of the manual', needs('chromium'), () => {
     }
   });
 
+  it('offers a next page only on the pages of the sidebar', async () => {
+    await page.goto('/docs/guide/1-first-cluster.html');
+    assert.equal(await page.locator('.pager-link.next').count(), 1);
+    await page.goto('/examples/cluster/tutorial.html');
+    assert.equal(await page.locator('.pager-link.next').count(), 0);
+  });
+
   it('listens on loopback only', needs('ss'), () => {
     const sockets = shell(`ss -Hltn sport = :${port}`).trim().split('\n');
     assert.deepEqual(
