@@ -178,7 +178,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     process.kill(programs.get('gateway').pid, 'SIGSTOP');
     await page.setInputFiles('#file', join(folder, 'large.txt'));
     await page.getByRole('button', { name: 'Compress' }).click();
-    await page.waitForFunction('document.querySelector(".upload progress").value > 0');
+    await page.locator('.upload progress[value^="0."]').waitFor();
     const [dialog] = await Promise.all([page.waitForEvent('dialog'), page.close({ runBeforeUnload: true })]);
     assert.equal(dialog.type(), 'beforeunload');
     await Promise.all([page.waitForEvent('close'), dialog.accept()]);
