@@ -23,6 +23,8 @@ export interface JobRecord {
   readonly file: string;
   /** The number of stored items. */
   readonly items: number;
+  /** The number of items that the job had when its handler last started. */
+  readonly firstItemOfRun?: number;
   readonly code?: ErrorCode;
   /** Identifies the job's current ticket. A job that was held from the start has none. */
   readonly score?: string;
@@ -32,7 +34,7 @@ export interface JobRecord {
 
 /** A job as a caller reads it. */
 export interface StoredJob extends JobRecord {
-  /** From 1 for a waiting job, and otherwise 0. */
+  /** From 1 for a job that waits in Redis, and otherwise 0. */
   readonly position: number;
   /** Whether the job waits behind its tenant's cap, and not in the queue. */
   readonly isHeld: boolean;

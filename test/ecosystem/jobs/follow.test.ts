@@ -61,7 +61,7 @@ describe('the stream of follow', FEW_TOGETHER, () => {
     await jobs.submit({ name: 'other', parts: 1, waits: true }, ACME);
     await until(() => scene.starts('other').length, 1);
     await worker.kill();
-    await until(() => lastOf(follower), 'waiting 1');
+    await until(() => lastOf(follower).startsWith('waiting'));
     const idsIn = async (state) => (await jobs.list({ ...ACME, state })).map((job) => job.id);
     await until(() => idsIn('waiting'), [id]);
     scene.release('other');
@@ -70,6 +70,22 @@ describe('the stream of follow', FEW_TOGETHER, () => {
     scene.release('a');
     await follower.ended;
     assert.deepEqual(summaryOf(follower.items).slice(-2), ['item 1', 'succeeded']);
+  });
+
+  it('says which items are from an interrupted run, even if another worker is free at once', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const worker = await scene.spawn('worker', { capacity: 1 });
+    const jobs = scene.jobs('count', { resume });
+    const { id } = await jobs.submit({ name: 'a', parts: 3, pauses: [2] }, ACME);
+    const follower = follow(jobs.follow(id, ACME));
+    await until(() => lastOf(follower), 'item 1');
+    assert.equal((await jobs.status(id, ACME)).firstItemOfRun, undefined);
+    await scene.worker({ capacity: 1 });
+    await worker.kill();
+    await until(() => [lastOf(follower), follower.items.at(-1).status?.firstItemOfRun], ['running', 2]);
+    scene.release();
+    await follower.ended;
+    assert.equal(follower.items.at(-1).status.firstItemOfRun, undefined);
   });
 
   it('ends after a cancellation, and throws the error after a failure', LIMITED, async (t) => {
