@@ -20,6 +20,8 @@ export async function cancel(id: string): Promise<Outcome> {
 export async function retry(id: string): Promise<Outcome> {
   try {
     const next = await untilAnswered(() => api.call('retry', { id }, OPTIONS));
+    // A job has only one retry, so a second request returns the first one's job.
+    if (next.state === 'failed') return { problem: 'This job was retried before. Retry the newer job instead.' };
     return { nextId: next.id };
   } catch (error) {
     const isGone = api.isError(error) && !error.details && hasCode(error, 'NOT_FOUND', 'FAILED_PRECONDITION');

@@ -2,7 +2,7 @@
  * Keeps the user's jobs up to date. `list` says which jobs exist, and `follow` streams the changes of an open job.
  *
  * Over HTTP/1.1, all tabs share six connections to a host, and each stream occupies one. So the tabs together keep only
- * two streams open, and a tab polls while one of its open jobs has no stream. A hidden tab does neither.
+ * two streams open, and a tab polls while one of its jobs runs, or is open without a stream. A hidden tab does neither.
  */
 import type { JobStatus } from 'rpcnet/jobs';
 import { api, explain, hasCode, type Progress, sleep, TIMEOUT_MS } from './api.ts';
@@ -65,7 +65,9 @@ export class JobFeed extends EventTarget {
 
   #needsPolling(): boolean {
     if (this.connection === 'offline' || Date.now() - this.#changedAt < SETTLE_MS) return true;
-    return [...this.jobs.values()].some((job) => isOpen(job.status) && job.stream !== 'live');
+    // A stream outlasts an outage of Redis in silence, so only the list shows that a job's progress is stale.
+    const isUncertain = ({ status, stream }: Job): boolean => status.state === 'running' || (isOpen(status) && stream !== 'live');
+    return [...this.jobs.values()].some(isUncertain);
   }
 
   async #read(): Promise<void> {
@@ -166,9 +168,10 @@ function setStatus(job: Job, status: JobStatus): void {
   // An end is final, so a different status is an older one.
   if (!isOpen(job.status)) return;
   job.status = status;
-  if (status.state !== 'waiting') return;
+  const firstCurrentIndex = status.state === 'waiting' ? status.items : (status.firstItemOfRun ?? 0);
+  if (job.nextIndex > firstCurrentIndex) return;
   job.progress = undefined;
-  job.nextIndex = status.items;
+  job.nextIndex = firstCurrentIndex;
 }
 
 const STREAM_LOCKS = ['job-stream-1', 'job-stream-2'];

@@ -15,7 +15,7 @@ export function compressor(worker: string): CompressionHandler {
   return {
     async *compress(file, { tenant, jobId, signal }) {
       if (!tenant || !jobId) throw new RpcError('FAILED_PRECONDITION', 'compress runs only as a job');
-      const folder = await createWorkFolder();
+      const folder = await createWorkFolder(jobId);
       const input = join(folder, 'input');
       const output = join(folder, 'output');
       try {

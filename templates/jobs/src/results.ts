@@ -8,8 +8,14 @@ const folder = join(dataFolder, 'results');
 await mkdir(folder, { recursive: true });
 
 /** Each run gets a folder of its own, because an interrupted run of the same job may still be writing. */
-export function createWorkFolder(): Promise<string> {
-  return mkdtemp(join(folder, 'work-'));
+export async function createWorkFolder(jobId: string): Promise<string> {
+  await mkdir(join(folder, `${jobId}.work`), { recursive: true });
+  return mkdtemp(join(folder, `${jobId}.work`, 'run-'));
+}
+
+/** Removes what killed workers have left of a job, such as their copies of its upload. */
+export function removeWorkFolders(jobId: string): Promise<void> {
+  return rm(join(folder, `${jobId}.work`), { recursive: true, force: true, maxRetries: 3 });
 }
 
 /** Moves a file out of a work folder. Renaming is atomic, so a result is either complete or absent. */

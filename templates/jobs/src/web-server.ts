@@ -21,6 +21,7 @@ export async function startWebServer(gateway: HttpGateway): Promise<Server> {
     response.setHeader('cache-control', 'no-store');
     if (file) response.writeHead(200, { 'content-type': `${file.type}; charset=utf-8` }).end(file.body);
     else if (path === '/login' && env.LOGIN_URL) response.writeHead(302, { location: env.LOGIN_URL }).end();
+    else if (path === '/login') response.writeHead(404, { 'content-type': 'text/plain' }).end('There is no login yet: set LOGIN_URL.');
     else gateway.listener(request, response);
   });
   await once(server.listen(Number(env.PORT ?? 8080), env.HTTP_HOST || '127.0.0.1'), 'listening');
