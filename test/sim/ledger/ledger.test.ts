@@ -17,15 +17,18 @@ describe('stored state and periodic work under random faults', () => {
 
 describe('the ledger', () => {
   it('notices a store that ignores the condition of a swap', async () => {
-    const store = memoryStore();
+    const texts = new Map<string, string | undefined>();
     const blind: StateStore = {
-      read: store.read,
-      swap: async (key, _expected, next) => store.swap(key, await store.read(key), next),
+      read: async (key) => texts.get(key),
+      async swap(key, _expected, next) {
+        texts.set(key, next);
+        return true;
+      },
     };
-    const outcome = await playLedger(BLIND_SEED, blind);
+    const outcome = await playLedger(3, blind);
     const { lost, outdatedReads, repeatedPeriods } = outcome.violations;
     assert.ok(lost > 0 && outdatedReads > 0 && repeatedPeriods > 0, JSON.stringify(outcome.violations));
-    assert.match(describeFailure(BLIND_SEED, outcome) ?? '', /^Seed \d+ failed/);
+    assert.match(describeFailure(3, outcome) ?? '', /^Seed 3 failed/);
   });
 
   it('notices a write that is saved twice, and a key that takes no more writes', async () => {
@@ -43,6 +46,3 @@ describe('the ledger', () => {
     assert.equal(stuckKeys, 1);
   });
 });
-
-/** In this seed, two workers write one key at the same time. */
-const BLIND_SEED = 6;

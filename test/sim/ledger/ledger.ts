@@ -47,7 +47,9 @@ export async function playLedger(seed: number, store: StateStore = memoryStore()
     const clients = world.clients();
     for (let count = 0; count < 3; count++) {
       const client = pick(clients, random);
-      void (random.next() < 0.3 ? ledger.read(client, key) : ledger.append(client, key));
+      const draw = random.next();
+      if (draw < 0.3) void ledger.read(client, key);
+      else void ledger.append(client, key, draw < 0.9 ? 'append' : 'appendAnywhere');
     }
     await network.advance(ROUND_MS);
   }
@@ -80,10 +82,10 @@ class Ledger {
   }
 
   /** Returns whether the write was acknowledged. One that fails may or may not be saved. */
-  async append(client: ListsClient, key: string): Promise<boolean> {
+  async append(client: ListsClient, key: string, method: 'append' | 'appendAnywhere' = 'append'): Promise<boolean> {
     const id = ++this.writes;
     try {
-      await client.append({ key, id });
+      await client[method]({ key, id });
     } catch {
       return false;
     }

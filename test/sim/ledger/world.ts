@@ -2,17 +2,25 @@
 import { z } from 'zod';
 import type { Clock } from '../../../src/base/interfaces/environment.ts';
 import { type ClusterNode, createPool, joinCluster, type StateStore, StoredState } from '../../../src/cluster.ts';
-import { defineService, RpcError } from '../../../src/index.ts';
+import { type CallContext, defineService, RpcError } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { Database } from './database.ts';
 
 const Lists = defineService('Lists', {
   append: { input: z.object({ key: z.string(), id: z.number() }), ownerOf: 'key' },
+  // Two owners of one key are rare, so this method lets writers meet in the database in every seed.
+  appendAnywhere: { input: z.object({ key: z.string(), id: z.number() }) },
   read: { input: z.object({ key: z.string() }), output: z.array(z.number()), ownerOf: 'key', safe: true },
 });
 
+interface Write {
+  readonly key: string;
+  readonly id: number;
+}
+
 export interface ListsClient {
-  append(request: { key: string; id: number }): Promise<void>;
+  append(request: Write): Promise<void>;
+  appendAnywhere(request: Write): Promise<void>;
   read(request: { key: string }): Promise<number[]>;
 }
 
@@ -53,10 +61,12 @@ export class World {
     const runtime = this.network.host(host);
     const store = this.database.connect(host, runtime.clock);
     const lists = new StoredState<number[]>(store, { runtime });
+    const append = async ({ key, id }: Write, { signal }: CallContext): Promise<void> => {
+      await lists.update(key, (ids = []) => [...ids, id], signal);
+    };
     const service = Lists.implement({
-      async append({ key, id }, { signal }) {
-        await lists.update(key, (ids = []) => [...ids, id], signal);
-      },
+      append,
+      appendAnywhere: append,
       read: async ({ key }) => (await lists.get(key)) ?? [],
     });
     this.#claimPeriods(store, runtime.clock);
