@@ -3,6 +3,7 @@
  * The database decides between two writers, so nothing in this folder may depend on which worker
  * owns a key.
  */
+import { AsyncResource } from 'node:async_hooks';
 import { expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
@@ -75,7 +76,10 @@ export class StoredState<T> {
    */
   async update(key: string, change: (value: T | undefined) => T, signal: AbortSignal): Promise<T> {
     if (typeof change !== 'function') throw invalidArgument('change', 'a function that returns the new state', change);
-    const apply = (stored: StateText): string => toStateText(change(parseState(key, stored) as T | undefined));
+    // A batch runs in the async context of the key's first update, which may be another user's.
+    const scope = new AsyncResource('RpcStateUpdate');
+    const apply = (stored: StateText): string =>
+      toStateText(scope.runInAsyncScope(change, undefined, parseState(key, stored) as T | undefined));
     return parseState(key, await this.#enqueue(key, apply, signal)) as T;
   }
 

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import { runInNewContext } from 'node:vm';
 import { Deferred } from '../../../../src/base/util/wait.ts';
@@ -201,5 +202,16 @@ describe('the input of StoredState', () => {
     await assert.rejects(state.update('a', increment, signal), /true or false, got object/);
     store.read = async () => null as never;
     await assert.rejects(state.get('a'), /undefined for a missing key, got null/);
+  });
+});
+
+describe('the function of an update', () => {
+  it("runs in its own caller's async context, although it shares a write with another's", async () => {
+    const { state } = setUp<string[]>();
+    const users = new AsyncLocalStorage<string>();
+    const addUser = () => state.update('key', (names = []) => [...names, users.getStore()], signal);
+    await Promise.all(['ada', 'bob'].map((name) => users.run(name, addUser)));
+    users.disable();
+    assert.deepEqual(await state.get('key'), ['ada', 'bob']);
   });
 });
