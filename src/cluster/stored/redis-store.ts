@@ -117,6 +117,6 @@ return 1`;
 const RISK_ERRORS = {
   eviction: 'Redis could evict the state, so nothing is saved: set maxmemory-policy noeviction',
   restart:
-    'A restart of Redis would lose the state, so nothing is saved: set appendonly yes, or pass mayLoseWrites: true',
+    'A restart of Redis would lose the state, so nothing is saved: run CONFIG SET appendonly yes before you restart it with that setting, or pass mayLoseWrites: true',
 };
 const RIGHTS_ERROR = 'Redis refuses INFO, which shows whether it keeps the state, so nothing is saved: allow "+info"';
