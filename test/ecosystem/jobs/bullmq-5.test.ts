@@ -1,5 +1,6 @@
 // Repeats the tests that use Redis with BullMQ 5 and ioredis 5, from scripts/ecosystem. Alone, those
 // files use the repository's own versions, or the ones in the folder that RPCNET_BULLMQ names.
+// bullmq-5-faults.test.ts has the others, so that neither file comes near the time limit.
 import './choose-bullmq-5.ts';
 import './methods.test.ts';
 import './records.test.ts';
@@ -8,16 +9,11 @@ import './http.test.ts';
 import './users.test.ts';
 import './submissions.test.ts';
 import './pauses.test.ts';
-import './shutdown.test.ts';
-import './on-end.test.ts';
 import './retry.test.ts';
 import './follow.test.ts';
 import './redis-settings.test.ts';
 import './redis-limits.test.ts';
 import './stored-format.test.ts';
-import './outages.test.ts';
-import './failover.test.ts';
-import './ledger.test.ts';
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
