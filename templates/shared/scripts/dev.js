@@ -1,4 +1,5 @@
 // `npm run dev`: builds the project and starts its cluster, and does both again after each change.
+// Its arguments name further folders to watch.
 // This file is JavaScript, because it must also run while the project does not compile.
 import { fork, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -66,7 +67,7 @@ async function stopCluster() {
 
 /** @returns {string} a line for each source file, which changes whenever that file is saved */
 function readVersion() {
-  return ['package.json', 'tsconfig.json', 'src', 'page'].flatMap(versionLines).join('\n');
+  return ['package.json', 'tsconfig.json', 'src', ...process.argv.slice(2)].flatMap(versionLines).join('\n');
 }
 
 /** @type {(path: string) => string[]} */
