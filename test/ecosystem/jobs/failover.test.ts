@@ -40,6 +40,19 @@ describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
     });
   });
 
+  it('connect again after ioredis has given up, as it does if a failover meets a reconnect', OPTIONS, async (t) => {
+    const pair = await startPair(t);
+    const sentinel = await startSentinel(t, pair);
+    // The address first leads to a Redis that is no Sentinel, so the search fails, and ioredis ends.
+    const endpoint = await startEndpoint(t, pair.replica.port);
+    const sentinels = [{ host: '127.0.0.1', port: Number(new URL(endpoint.url).port) }];
+    const redis = { sentinels, name: GROUP, sentinelRetryStrategy: () => null };
+    const jobs = pair.scene.jobs('charge', { redis, runs: false });
+    await assert.rejects(jobs.list(ACME), { code: 'UNAVAILABLE' });
+    endpoint.targetPort = sentinel.port;
+    assert.equal((await submit(jobs, { name: 'a' })).state, 'waiting');
+  });
+
   it('go on when the address moves, and open connections stay at the demoted primary', OPTIONS, async (t) => {
     const pair = await startPair(t);
     const endpoint = await startEndpoint(t, pair.primary.port);
