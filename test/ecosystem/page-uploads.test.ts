@@ -38,8 +38,10 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
       if (++runs === 1 && dies) for (const server of servers) server.closeAllConnections();
       return runs;
     };
-    const gateway = new HttpGateway(photos.implement({ add })).routes('/api', photos.methods, { add: true });
-    const servers = [0, 1].map(() =>
+    const createGateway = () =>
+      new HttpGateway(photos.implement({ add })).routes('/api', photos.methods, { add: true });
+    const gateways = [createGateway(), createGateway()];
+    const servers = gateways.map((gateway) =>
       createServer((request, response) => {
         for (const [name, value] of Object.entries(CORS)) response.setHeader(name, value);
         if (request.method === 'OPTIONS') response.end();
@@ -47,7 +49,10 @@ describe("a page's upload through nginx", { skip: needs('nginx').skip || needs('
       }).listen(0, '127.0.0.1'),
     );
     t.after(() =>
-      Promise.all([gateway.close({ graceMs: 0 }), ...servers.map((server) => once(server.close(), 'close'))]),
+      Promise.all([
+        ...gateways.map((gateway) => gateway.close({ graceMs: 0 })),
+        ...servers.map((server) => once(server.close(), 'close')),
+      ]),
     );
     await Promise.all(servers.map((server) => once(server, 'listening')));
     const [ownOrigin, otherOrigin] = await startNginx(t, servers);
