@@ -5,7 +5,7 @@
  * | code | when RpcNet raises it |
  * |---|---|
  * | `CANCELLED` | the caller aborted, left a stream, or lost its connection |
- * | `UNKNOWN` | the outcome is unknown, as after a page's repeated request; a peer sent an unknown code |
+ * | `UNKNOWN` | a page repeated a request whose outcome is unknown; a peer sent an unknown code |
  * | `INVALID_ARGUMENT` | a value does not match its type, an option is invalid, a request is malformed |
  * | `DEADLINE_EXCEEDED` | a call, connecting or joining took too long |
  * | `NOT_FOUND` | a file, node or tag does not exist |

@@ -26,7 +26,10 @@ export function parseRedisSettings(info: string): RedisSettings {
   };
 }
 
-/** Returns the reason to refuse a Redis, if any. Eviction is refused even if a restart may lose data. */
+/**
+ * Returns the reason to refuse a Redis, if any. Eviction is refused even if a restart may
+ * lose data.
+ */
 export function findRedisRisk(settings: RedisSettings, mayLoseAtRestart: boolean): RedisRisk | undefined {
   const { isAppendOnly, hasMemoryLimit, evictionPolicy } = settings;
   if (hasMemoryLimit && evictionPolicy !== 'noeviction')

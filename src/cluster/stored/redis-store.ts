@@ -17,7 +17,10 @@ export interface RedisCommands {
 
 /** The options of {@link redisStore}. */
 export interface RedisStoreOptions {
-  /** Accepts a Redis with `appendonly no`, which loses acknowledged writes when it restarts. Default false. */
+  /**
+   * Accepts a Redis with `appendonly no`, which loses acknowledged writes when it restarts.
+   * Default false.
+   */
   readonly mayLoseWrites?: boolean;
 }
 

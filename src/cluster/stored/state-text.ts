@@ -5,7 +5,10 @@ import { describe, invalidSecret } from '../../base/errors/expect.ts';
 /** The JSON of a key's value, or undefined if the key is missing. */
 export type StateText = string | undefined;
 
-/** Throws unless `text` can be part of a key. UTF-8 turns all lone surrogates into one character. */
+/**
+ * Throws unless `text` can be part of a key. UTF-8 turns all lone surrogates into one
+ * character.
+ */
 export function expectKeyText(name: string, text: unknown): asserts text is string {
   if (typeof text !== 'string') throw invalidSecret(name, 'a string');
   if (LONE_SURROGATE.test(text)) throw invalidSecret(name, 'well-formed Unicode, without half of a surrogate pair');
@@ -22,7 +25,10 @@ export function parseState(key: string, text: StateText): unknown {
   }
 }
 
-/** @throws TypeError unless `state`, which the function of an update has returned, is plain JSON. */
+/**
+ * @throws TypeError unless `state`, which the function of an update has returned, is plain
+ * JSON.
+ */
 export function toStateText(state: unknown): string {
   if (state === undefined)
     throw new TypeError('Expected the function of update() to return the new state. To remove a key, call delete()');

@@ -25,7 +25,10 @@ export interface StateStore {
 
 /** The options of a {@link StoredState}. */
 export interface StoredStateOptions {
-  /** In a test, the host of a `TestNetwork` whose clock measures the time limits. Default: real time. */
+  /**
+   * In a test, the host of a `TestNetwork` whose clock measures the time limits. Default: real
+   * time.
+   */
   readonly runtime?: { readonly clock: Clock };
 }
 
