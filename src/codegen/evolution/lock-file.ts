@@ -10,7 +10,6 @@ import {
   readLayoutType,
 } from '../../rpc/wire/type-layout/layout.ts';
 import type { EnumSchema } from './enums.ts';
-import { hasLargeLayouts } from './layout-limits.ts';
 
 /**
  * The layout of a service: the schema of its messages on the wire. The lock file stores it, so that
@@ -24,7 +23,7 @@ export interface ServiceSchema {
   readonly types: ReadonlyMap<string, LayoutType>;
   /** The numeric enums that the service uses, by name. The layouts contain only their numbers. */
   readonly enums: ReadonlyMap<string, EnumSchema>;
-  /** Whether the lock file's programs can compare large layouts. See `layout-limits.ts`. */
+  /** A key without effect. A lock file that has it keeps it, so that the file stays unchanged. */
   readonly largeLayouts?: boolean;
 }
 
@@ -127,7 +126,7 @@ function toSortedJson(map: ReadonlyMap<string, unknown>): object {
 function serviceToJson(service: ServiceSchema): object {
   const { error, methods, types, enums } = service;
   return {
-    ...(hasLargeLayouts(service) && { largeLayouts: true }),
+    ...(service.largeLayouts && { largeLayouts: true }),
     methods: Object.fromEntries([...methods].map(([name, method]) => [name, methodToJson(method)])),
     ...(error === undefined ? {} : { error: layoutText(error, 'readable') }),
     types: Object.fromEntries([...types].map(([name, type]) => [name, typeToJson(type)])),

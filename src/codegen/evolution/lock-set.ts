@@ -76,7 +76,9 @@ export class LockSet {
       if (!services.some(({ service }) => service.name === name))
         histories.set(name, new Orders(schema, histories.get(name)).all);
     for (const { service, history } of services) histories.set(service.name, history);
-    const schemas = services.map(({ schema }) => schema);
+    const schemas = services.map(({ schema }) =>
+      lockFile?.services.get(schema.name)?.largeLayouts ? { ...schema, largeLayouts: true } : schema,
+    );
     return lockText(schemas, histories);
   }
 

@@ -65,35 +65,31 @@ describe('a large union', () => {
 describe('a large layout', () => {
   const wide = (fields, more = '') =>
     A(`${list(fields, (index) => `${'f'.repeat(1_000)}${index}: string;`).join('')} ${more}`);
-  const withoutMark = (lock) => lock.replace('"largeLayouts": true,', '');
 
-  it('may change if the deployed programs can compare it', () => {
+  it('may change above 64 KiB', () => {
+    assert.equal(breaksOf(wide(60), wide(60, `${'g'.repeat(9_000)}?: string`)), '');
     assert.equal(breaksOf(wide(70), wide(70, 'note?: string')), '');
   });
 
-  it('may not change if the deployed programs may have the limit of 64 KiB, and is measured as it is sent', async () => {
-    const deployed = withoutMark(lockAfter([wide(70)]));
-    const { lock, methods } = await versionOf(wide(70, 'note?: string'), deployed);
+  it('may change with 200 self-describing types', () => {
+    const unions = (more) => A(`${list(200, (index) => `f${index}: { a${index}: 1 } | { b: 1 };`).join('')} ${more}`);
+    assert.equal(breaksOf(unions(''), unions('note?: string')), '');
+  });
+
+  it('is measured as it is sent', async () => {
+    const deployed = lockAfter([wide(1_100)]);
+    const { lock, methods } = await versionOf(wide(1_100, 'note?: string'), deployed);
     const [head, whole] = [new ByteWriter(), new ByteWriter()];
     writeMethod(methods.m, head);
     layoutMethod.response.encode({ method: methods.m, layout: methods.m.schema }, whole);
-    assert.match(
-      breaks(deployed, lock),
-      new RegExp(`layout has ${whole.position - head.position} bytes, .* 64 KiB`, 'u'),
-    );
-    assert.equal(breaks(deployed, lockAfter([wide(70)], deployed)), '');
+    assert.match(breaks(deployed, lock), new RegExp(`layout has ${whole.position - head.position} bytes`, 'u'));
   });
 
-  it('is breaking when it grows beyond 64 KiB', () => {
-    assert.match(breaksOf(wide(60), wide(60, `${'g'.repeat(9_000)}?: string`)), /limit of 64 KiB/u);
-  });
-
-  it('with 200 self-describing types may change only if the deployed programs can compare it', () => {
-    const unions = (more) => A(`${list(200, (index) => `f${index}: { a${index}: 1 } | { b: 1 };`).join('')} ${more}`);
-    const deployed = lockAfter([unions('')]);
-    const lock = lockAfter([unions('note?: string')], deployed);
-    assert.equal(breaks(deployed, lock), '');
-    assert.match(breaks(withoutMark(deployed), lock), /200 self-describing types/u);
+  it('leaves a lock file with the key largeLayouts unchanged', () => {
+    const lock = JSON.parse(lockAfter([wide(70)]));
+    lock.services.TestService = { largeLayouts: true, ...lock.services.TestService };
+    const stored = `${JSON.stringify(lock, null, 2)}\n`;
+    assert.equal(lockAfter([wide(70)], stored), stored);
   });
 
   it('may not change above 1 MiB', () => {

@@ -195,11 +195,10 @@ describe('a server asked for layouts', () => {
     ]);
   });
 
-  it('tells a layout above 64 KiB only to a client that states a higher limit', async () => {
+  it('tells no layout above the limit that the client states', async () => {
     const wide = `{a:${'x'.repeat(70_000)}}`;
     const { rpc, client } = await started(version(1, { schema: { request: wide, shapes: [] } }));
-    const nameOnly = { ...layoutMethod.request, encode: (name, writer) => writer.writeString(name) };
-    const answer = await rpc.until(client.unary({ ...layoutMethod, request: nameOnly }, 'Test.m'));
+    const answer = await rpc.until(client.unary(servedLayoutMethod, { name: 'Test.m', maxBytes: 65_536 }));
     assert.deepEqual([answer.method.name, answer.layout], ['Test.m', undefined]);
     assert.equal((await rpc.until(client.unary(layoutMethod, 'Test.m'))).layout.request, wide);
   });

@@ -12,9 +12,6 @@ interface LayoutTexts {
  */
 export const MAX_LAYOUT_BYTES = 1_048_576;
 
-/** The size limit for a layout if the client's request states none. */
-export const DEFAULT_LAYOUT_BYTES = 65_536;
-
 /** Returns the size of a layout on the wire. */
 export function layoutBytes(layout: LayoutTexts): number {
   const varintBytes = (value: number): number => Math.ceil(value.toString(2).length / 7);
