@@ -52,6 +52,12 @@ const cases: readonly Case[] = [
     status: undefined,
   },
   {
+    title: 'shows this machine no data without it, because that may be a proxy',
+    path: '/api/stream',
+    options: { token: 'secret' },
+    status: 401,
+  },
+  {
     title: 'shows others no data without it',
     path: '/api/stream',
     ip: '10.0.0.7',
