@@ -74,6 +74,8 @@ export interface MemoryEndpointOptions {
    * `require` it refuses clients that have none.
    */
   readonly certificate?: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate>;
+  /** Makes servers see this endpoint's connections as coming from their own process. @internal */
+  readonly isInProcess?: true;
 }
 
 /**
@@ -93,8 +95,8 @@ export function createMemoryNetwork(options: MemoryNetworkOptions, laneBufferByt
   return {
     names: nameResolver,
     hosts: environment,
-    transport: ({ host = DEFAULT_HOST, certificate } = {}) =>
-      memoryTransport(environment, host, certificate && completeCertificate(certificate)),
+    transport: ({ host = DEFAULT_HOST, certificate, isInProcess } = {}) =>
+      memoryTransport(environment, { host, certificate: certificate && completeCertificate(certificate), isInProcess }),
     datagrams: ({ host = DEFAULT_HOST } = {}) => ({
       names: nameResolver,
       bind: async (address, onMessage) => {

@@ -5,7 +5,7 @@ import { describe, it, mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { defineService, Server, stream, threaded } from '../../../src/index.ts';
+import { Client, createDevelopmentCertificates, defineService, Server, stream, threaded } from '../../../src/index.ts';
 import { withJobId } from '../../../src/rpc/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { callers } from '../../support/threaded/who-calls.ts';
@@ -107,5 +107,20 @@ describe('addMetrics', () => {
     const errors = warn.mock.calls.map(({ arguments: [, { error }] }) => error).join();
     for (const reason of [/broken/, /got 7/, /within 5000 ms/]) assert.match(errors, reason);
     assert.throws(() => server.addMetrics('a_total 1'), { code: 'INVALID_ARGUMENT' });
+  });
+});
+
+describe('a caller without a certificate at a worker thread', () => {
+  it('fails only the handlers that read what it claims', async (t) => {
+    const { ca, node } = await createDevelopmentCertificates();
+    const service = threaded(callers, new URL('../../support/threaded/who-calls.ts', import.meta.url));
+    const server = new Server({ ...node, ca: ca.cert }).register(service);
+    await server.listen('127.0.0.1:0');
+    const connection = new Client(server.address, { ca: ca.cert });
+    t.after(() => connection.close().then(() => server.close()));
+    const client = callers.client(connection);
+    await assert.rejects(client.who({ user: ADA.user }), { code: 'UNAUTHENTICATED' });
+    await assert.rejects(client.job({ metadata: withJobId(undefined, 'job-1') }), { code: 'UNAUTHENTICATED' });
+    assert.equal((await client.job({ user: ADA.user }))[0], null);
   });
 });

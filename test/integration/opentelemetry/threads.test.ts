@@ -16,13 +16,13 @@ const serverSpan = () => exporter.getFinishedSpans().at(-1).spanContext();
 const clients = { traced: undefined, untraced: undefined };
 const ports = await freePorts(2);
 for (const [index, name] of Object.keys(clients).entries())
-  clients[name] = new Client(`127.0.0.1:${ports[index]}`, { ca: ca.cert });
+  clients[name] = new Client(`127.0.0.1:${ports[index]}`, { ...node, ca: ca.cert });
 traceRpcNet({ trustRemote: ({ metadata }) => metadata.stranger === undefined });
 
 for (const [name, client] of Object.entries(clients)) {
   const isTraced = name === 'traced';
   const module = new URL('../../support/threaded/traced.ts', import.meta.url);
-  const server = new Server(node).register(threaded(traced, module, { data: { isTraced } }));
+  const server = new Server({ ...node, ca: ca.cert }).register(threaded(traced, module, { data: { isTraced } }));
   await server.listen(client.address);
   after(() => client.close().then(() => server.close({ graceMs: 0 })));
   const service = traced.client(client);

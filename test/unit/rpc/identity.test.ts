@@ -123,6 +123,59 @@ describe("a server's interceptor", () => {
   });
 });
 
+describe('a caller without a verified certificate', () => {
+  const claims = {
+    tenant: { tenant: 'acme' },
+    user: { user: ada },
+    jobId: { metadata: withJobId(undefined, 'job-1') },
+  };
+
+  for (const [name, claim] of Object.entries(claims))
+    it(`fails a handler that reads the ${name} that it names`, async () => {
+      const call = await startOpenServer({ who: (_, context) => context[name] });
+      const message = new RegExp(`names a ${name}, but its caller has no verified certificate: give the client`);
+      await assert.rejects(call(claim), { code: 'UNAUTHENTICATED', message });
+      assert.equal(await call({}), undefined);
+    });
+
+  it('is served by a handler that reads none of its claims', async () => {
+    const call = await startOpenServer({ who: () => 'hello' });
+    assert.equal(await call(Object.assign({}, ...Object.values(claims))), 'hello');
+  });
+
+  it('has no claim passed on by callOptions(), even if an interceptor has assigned other values', async () => {
+    const call = await startOpenServer({ who: (_, context) => Object.keys(context.callOptions()) }, [assignBob]);
+    await assert.rejects(call(claims.tenant), { code: 'UNAUTHENTICATED' });
+    await assert.rejects(call(claims.user), { code: 'UNAUTHENTICATED' });
+  });
+
+  it("is served as the user that an interceptor assigns, which the handler's calls can name", async () => {
+    const who = (_, context) => {
+      const { tenant, user } = context.callOptions({ tenant: context.tenant, user: context.user });
+      return [tenant, user];
+    };
+    const call = await startOpenServer({ who }, [assignBob]);
+    assert.deepEqual(await call({ tenant: 'acme', user: ada }), ['bolt', { id: 'bob' }]);
+  });
+
+  function assignBob(next) {
+    return (call) => {
+      Object.assign(call.context, { tenant: 'bolt', user: { id: 'bob' } });
+      return next(call);
+    };
+  }
+
+  /** Starts a server that has no `ca`, and so verifies no caller. */
+  async function startOpenServer(handlers, interceptors = []) {
+    const network = new TestNetwork();
+    const service = defineService('Open', { who: method });
+    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+    await network.run(server.register(service.implement(handlers)).listen('server:1'));
+    const client = service.client(new Client('server:1', { runtime: network.host('caller') }));
+    return (options) => network.run(client.who(0, options));
+  }
+});
+
 async function start(kind, interceptors = [], who = (context) => [context.tenant, context.user]) {
   const network = new TestNetwork();
   const inner = callers.client(new Client('server:1', { runtime: network.host('server') }));
@@ -132,7 +185,7 @@ async function start(kind, interceptors = [], who = (context) => [context.tenant
     forward: (_, { metadata }) => inner.who(0, { metadata }),
     batch: batched({ maxItems: 2, maxWaitMs: 5 }, (_, contexts) => contexts.map(who)),
   });
-  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
+  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server'), interceptors });
   await network.run(server.register(service).listen('server:1'));
   const runtime = network.host('caller');
   let channel = new Client('server:1', { runtime });

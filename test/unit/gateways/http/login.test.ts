@@ -66,6 +66,17 @@ describe('a gateway with authenticate', () => {
       assert.equal((await start(() => login).send('/who')).status, 401, JSON.stringify(login));
   });
 
+  it('refuses a user from a lookup that found nothing', async () => {
+    for (const user of [{ id: undefined }, { id: null, name: null }, [], [undefined]])
+      for (const login of [{ user }, { tenant: 'acme', user }])
+        assert.equal((await start(() => login).send('/who')).status, 401, JSON.stringify(login));
+  });
+
+  it('accepts a user that has one value, however small', async () => {
+    for (const user of [{ id: 0 }, { id: null, isGuest: false }, { id: undefined, roles: [] }, new Map([['id', 1]])])
+      assert.equal((await start(() => ({ user })).send('/who')).status, 200, JSON.stringify(user));
+  });
+
   for (const [login, reason] of [
     [true, /boolean/],
     [{ tenantId: 'acme', user: ADA.user }, /tenantId/],

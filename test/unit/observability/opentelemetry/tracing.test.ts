@@ -41,7 +41,7 @@ describe('the spans of a call', () => {
   ])
     it(`name the tenant ${tenant} on both sides`, async () => {
       const network = new TestNetwork();
-      const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+      const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server') });
       await network.run(server.registerRaw('T.echo', (bytes) => bytes).listen('server:1'));
       await network.run(
         new Client('server:1', { runtime: network.host('client') }).callRaw('T.echo', EMPTY, { tenant }),
@@ -52,6 +52,15 @@ describe('the spans of a call', () => {
         [name, name],
       );
     });
+
+  it('name no tenant at the server if the caller is not verified', async () => {
+    const { network, client } = await started();
+    await network.run(client.callRaw('T.end', Buffer.from('OK'), { tenant: 'acme' }));
+    assert.deepEqual(
+      exporter.getFinishedSpans().map(({ attributes }) => attributes['rpcnet.tenant']),
+      [undefined, 'acme'],
+    );
+  });
 
   for (const [what, request, tree] of [
     ['an answer', 'OK', ['CLIENT T.end OK', '  SERVER T.end OK']],
@@ -69,9 +78,12 @@ describe('the spans of a call', () => {
 
   it('follow a peer that moves, and keep no attribute of an earlier call', async () => {
     const network = new TestNetwork();
-    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
+    const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server') });
     server.registerRaw('T.move', (bytes, { connection }) => {
-      Object.defineProperty(connection, 'peer', { value: { address: 'elsewhere:7' }, configurable: true });
+      Object.defineProperty(connection, 'peer', {
+        value: { ...connection.peer, address: 'elsewhere:7' },
+        configurable: true,
+      });
       return bytes;
     });
     await network.run(server.listen('server:1'));
