@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
-import { library } from './installed.ts';
+import { library, PROJECT } from './installed.ts';
 import { ACME, collect, follow, indexesOf, LIMITED, range, startScene, statesOf, TOGETHER, until } from './scene.ts';
 
 const { resume } = library;
@@ -124,6 +125,21 @@ describe('a closing process', TOGETHER, () => {
     assert.equal((await watcher.ended).code, 'UNAVAILABLE');
     assert.equal((await result).code, 'UNAVAILABLE');
     await endDrain();
+  });
+
+  it('ends by itself if the connection that waits for jobs has just broken', LIMITED, async (t) => {
+    const scene = await startScene(t, { redis: [] });
+    const settings = JSON.stringify({ seed: scene.node.server.address, redis: scene.redis.url });
+    const child = spawn(process.execPath, ['close-at-end-of-input.mjs', settings], { cwd: PROJECT });
+    t.after(() => child.kill('SIGKILL'));
+    const waitingClient = async () => {
+      const clients = await scene.redis.use((client) => client.client('LIST'));
+      return /^id=(\d+) .*cmd=bzpopmin/mu.exec(clients)?.[1];
+    };
+    await until(async () => (await waitingClient()) !== undefined);
+    await scene.redis.use(async (client) => client.client('KILL', 'ID', await waitingClient()));
+    child.stdin.end();
+    await until(() => child.exitCode, 0);
   });
 
   for (const [what, close] of [
