@@ -51,7 +51,7 @@ export class OllamaStatus {
       const body = await askOllama(this.#workers, worker, path);
       if (isObject(body)) reports.push({ worker, body });
     };
-    // A server is left out if it is slow, or if its sidecar lacks `ollamaStatusMethod`.
+    // A server is left out if it is slow or cannot be reached.
     await waitFor(Promise.allSettled(this.#workers.registry.workers().filter(mayBeOllama).map(queryServer)), {
       clock: this.#clock,
       ms: STATUS_TIMEOUT_MS,

@@ -7,7 +7,7 @@ import type { ServiceRegistration } from '../../../rpc/service.ts';
 import { threaded } from '../../../rpc/threads/threaded.ts';
 import { CHAT_PATH } from '../dialects/routes.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
-import { type RelayedRequest, SLOTLESS_TAG, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
+import { type RelayedRequest, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
 import { type Generate, modelService } from './model-service.ts';
 
 /**
@@ -50,7 +50,6 @@ export async function serveModel(options: AllowUndefined<ServeModelOptions>): Pr
     services: [{ ...serviceOf(options as ServeModelOptions), capacity }, ...(joinOptions.services ?? [])],
   });
   node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: refuseRoute });
-  node.cluster.setTag(SLOTLESS_TAG, '');
   showModels(node);
   return node;
 }
