@@ -237,6 +237,7 @@ for (const kind of SERVER_KINDS)
         ...NO_WAIT,
         resume: true,
         apiKeys: ['secret-1', { key: 'secret-2', name: 'Ada' }],
+        sharedCache: 'others',
       });
       const servers = [await pool.server('a'), await pool.server('b', {}, { details: { owned_by: 'library' } })];
       const linesOf = (message: string): AnyJson[] =>

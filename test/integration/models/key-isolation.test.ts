@@ -2,8 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ApiKeys } from '../../../src/gateways/models/api-keys.ts';
 import { readModelBody } from '../../../src/gateways/models/dialects/model-body.ts';
+import { startGateway } from '../../../src/models.ts';
 import { MockModelServer } from '../../support/mock-model-server.ts';
-import { errorOf, ModelPool, until } from './pool.ts';
+import { errorOf, ModelPool, SERVER_KINDS, until } from './pool.ts';
 
 const KEYS = ['ada', 'bob', { key: 'cy-1', name: 'Cy' }, { key: 'cy-2', name: 'Cy' }];
 const JSON_TYPE = { 'content-type': 'application/json' };
@@ -64,7 +65,7 @@ describe('a stored response', () => {
   });
 
   it('passes if its server has chosen the id', async (t) => {
-    const { sent } = await start(t, 'llamacpp');
+    const { sent } = await start(t, 'llamacpp', { sharedCache: 'others' });
     const members = { previous_response_id: 'resp_1' };
     assert.deepEqual(await sent('ada', '/v1/responses', members), { model: 'smol', ...members });
   });
@@ -85,9 +86,10 @@ describe('the cache salt', () => {
   for (const [name, ownedBy, options, expected] of [
     ['goes to vLLM for chats and embeddings', 'vllm', {}, [true, true]],
     ['goes to SGLang for chats, but not for embeddings', 'sglang', {}, [true, false]],
-    ['does not go to other servers', 'llamacpp', {}, [false, false]],
+    ['does not go to other servers', 'llamacpp', { sharedCache: 'others' }, [false, false]],
+    ["goes to vLLM with sharedCache: 'others'", 'vllm', { sharedCache: 'others' }, [true, true]],
     ['is not sent with sharedCache', 'vllm', { sharedCache: true }, [false, false]],
-    ['is not sent if all keys have one owner', 'vllm', { apiKeys: KEYS.slice(2) }, [false, false]],
+    ['is sent even if all keys have one owner', 'vllm', { apiKeys: KEYS.slice(2) }, [true, true]],
   ])
     it(name, async (t) => {
       const { sent } = await start(t, ownedBy, options);
@@ -124,6 +126,59 @@ describe('the cache salt', () => {
   });
 });
 
+describe('a server that takes no salt', () => {
+  const VLLM = { details: { owned_by: 'vllm' } };
+
+  it('gets no prompts from several owners, whose 503 names the flag', async (t) => {
+    const { pool, server } = await start(t, 'llamacpp', { paths: ['default', '/v1/*'] });
+    const paths = ['/v1/chat/completions', '/v1/completions', '/v1/responses', '/v1/messages', '/api/chat', '/infill'];
+    const requests = [...paths.map((path) => [path, { model: 'smol' }]), ['/v1/messages', {}]];
+    for (const [path, body] of requests) {
+      const response = await pool.post(path, body, as('ada'));
+      assert.match(`${response.status} ${await response.text()}`, /^503 .*--shared-cache=others/, path);
+    }
+    assert.equal((await pool.post('/v1/messages', '{"model":"smol","top_p":NaN}', as('ada'))).status, 400);
+    assert.equal(server.requests.length, 0);
+  });
+
+  it('gets the embeddings of several owners, and the prompts of a sole owner', async (t) => {
+    await (await start(t, 'llamacpp')).sent('ada', '/v1/embeddings');
+    await (await start(t, 'llamacpp', { apiKeys: KEYS.slice(2) })).sent('cy-1', '/v1/chat/completions');
+  });
+
+  for (const kind of SERVER_KINDS)
+    it(`does not replace a vLLM that is down, with ${kind} servers`, async (t) => {
+      const pool = new ModelPool(t, kind);
+      const { node } = await pool.gateway({ apiKeys: KEYS, workers: { waitForWorkerMs: 200 } });
+      const vllm = await pool.server('vllm', {}, VLLM);
+      const other = await pool.server('other');
+      for (const key of ['ada', 'bob', 'cy-1']) assert.equal((await pool.chat({}, as(key))).status, 200);
+      vllm.isHealthy = false;
+      await until(() => node.workers.registry.workers().some(({ tags }) => tags.notServing));
+      assert.match(await errorOf(pool.chat({}, as('ada'))), /^503 server_error unavailable/);
+      if (kind === 'exposed') await vllm.node.close();
+      assert.match(await errorOf(pool.chat({}, as('ada'))), /^503 server_error unavailable/);
+      assert.equal(other.requests.length, 0);
+    });
+
+  it('stops a gateway without a cluster if it is a fallback, or if all servers are like it', async (t) => {
+    const other = await new MockModelServer('other').start();
+    const vllm = await Object.assign(new MockModelServer('vllm'), VLLM).start();
+    for (const mock of [other, vllm]) t.after(() => mock.kill());
+    const startAndClose = async (options) => {
+      const gateway = await startGateway({ http: '127.0.0.1:0', apiKeys: KEYS, closeOnSignal: false, ...options });
+      await gateway.close({ graceMs: 0 });
+    };
+    const message = new RegExp(`:${other.port} would get no prompts.*--shared-cache=others`);
+    for (const options of [{ servers: [other.url] }, { servers: [vllm.url], fallbacks: [other.url] }]) {
+      await assert.rejects(startAndClose(options), { code: 'FAILED_PRECONDITION', message });
+      await startAndClose({ ...options, sharedCache: 'others' });
+    }
+    await startAndClose({ servers: [vllm.url, other.url] });
+    await assert.rejects(startAndClose({ sharedCache: 'other' }), /sharedCache.*true, false or 'others'/);
+  });
+});
+
 describe('the warning about a shared prefix cache', () => {
   const warnedPorts = ({ log }) =>
     log.filter((line) => line.includes('--shared-cache')).map((line) => Number(/127\.0\.0\.1:(\d+)/.exec(line)[1]));
@@ -149,7 +204,11 @@ describe('the warning about a shared prefix cache', () => {
   });
 
   it('is not logged with sharedCache, or for a single owner', async (t) => {
-    for (const options of [{ apiKeys: KEYS, sharedCache: true }, { apiKeys: ['ada'] }]) {
+    for (const options of [
+      { apiKeys: KEYS, sharedCache: true },
+      { apiKeys: KEYS, sharedCache: 'others' },
+      { apiKeys: ['ada'] },
+    ]) {
       const { pool } = await startWithServers(t, options);
       await pool.chat({}, as('ada'));
       assert.deepEqual(warnedPorts(pool), []);

@@ -8,7 +8,7 @@ const as = (key) => ({ headers: { 'x-api-key': key } });
 describe('the tenant of an API key', () => {
   it('is its name or position, and neither the worker nor the log gets the key', async (t) => {
     const pool = new ModelPool(t);
-    await pool.gateway({ apiKeys: ['sk-secret-1', { key: 'sk-secret-2', name: 'Ada' }] });
+    await pool.gateway({ apiKeys: ['sk-secret-1', { key: 'sk-secret-2', name: 'Ada' }], sharedCache: 'others' });
     const seen = [];
     const watch = (next) => (call) => {
       if (call.context.tenant) seen.push([call.context.tenant, call.context.metadata]);
@@ -38,7 +38,7 @@ describe('the tenant of an API key', () => {
   it('gets 429 above its limits, while another key is served', async (t) => {
     const pool = new ModelPool(t, 'direct');
     const tenantLimits = (tenant) => (tenant === 'key-1' ? { maxRunningCalls: 1, maxWaitingCalls: 0 } : undefined);
-    await pool.gateway({ apiKeys: ['ada', 'bob'], workers: { tenantLimits } });
+    await pool.gateway({ apiKeys: ['ada', 'bob'], sharedCache: 'others', workers: { tenantLimits } });
     const server = await pool.server('a', {}, { override: () => undefined });
     const controller = new AbortController();
     const chat = (key) => pool.chat({ stream: true }, { ...as(key), signal: controller.signal });

@@ -319,7 +319,7 @@ for (const kind of SERVER_KINDS)
     });
 
     it('answer the routes that run no model while they are full, and serve the key that has had less time first', async (t) => {
-      const pool = await start(t, { apiKeys: ['batch', 'chat'] });
+      const pool = await start(t, { apiKeys: ['batch', 'chat'], sharedCache: 'others' });
       const server = await pool.server('only', { capacity: 1 });
       const as = (key: string) => ({ headers: { 'x-api-key': key } });
       const release = await occupy(pool, server, as('batch'));

@@ -6,6 +6,7 @@ import {
   MODEL_SERVICE,
   MODEL_TAG_PREFIX,
   PATH_TAG_PREFIX,
+  SERVER_KIND_TAG,
 } from '../../../cluster/admin/model-tags.ts';
 import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import { describedFilter, type TagFilterInput } from '../../../cluster/pool/routing/tag-filter.ts';
@@ -19,7 +20,7 @@ import {
   parseModelList,
   withoutLatest,
 } from '../relay/model-list.ts';
-import { Offers } from '../relay/offers.ts';
+import { Offers, type ServerKind } from '../relay/offers.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
 
 /** The servers that have the model of a request. */
@@ -71,7 +72,7 @@ export class Catalog {
   readonly #pendingFetches = new Set<Promise<void>>();
   /**
    * What workers offered before they changed or left the cluster. The key is made of the model
-   * names and paths, so that equal offers share an entry.
+   * names, the paths and the kind of server, so that equal offers share an entry.
    */
   readonly #pastOffers = new Map<string, { readonly offers: Offers; readonly tags: Tags; readonly seenAt: number }>();
   /**
@@ -79,6 +80,8 @@ export class Catalog {
    * matching workers for each filter object.
    */
   readonly #filterCache = new Map<string, TagFilterInput>();
+  /** How each filter was made, from which {@link narrowToKinds} derives another. */
+  readonly #filterSources = new WeakMap<Matches, FilterSource>();
   #offersByTags = new WeakMap<Tags, Offers>();
   #currentOffers: readonly Offers[] | undefined;
 
@@ -93,7 +96,8 @@ export class Catalog {
     workers.registry.subscribe((event) => {
       const { tags } = event.kind === 'workerUpdated' ? event.previous : event.worker;
       const offers = this.#offersOf(tags);
-      const key = JSON.stringify([offers.models.map(({ name }) => name), offers.paths, isMainServer(tags)]);
+      const modelNames = offers.models.map(({ name }) => name);
+      const key = JSON.stringify([modelNames, offers.paths, isMainServer(tags), tags[SERVER_KIND_TAG]]);
       // Remember what the worker offered, if it has models or is ready. Otherwise its empty model
       // list may only mean that the server has not listed its models yet.
       if (offers.models.length > 0 || isServing(tags, MODEL_SERVICE))
@@ -192,13 +196,26 @@ export class Catalog {
     return { pattern, filter, isIdempotent: true };
   }
 
-  /**
-   * Whether a main server (a server that is not a fallback) matches the filter, or matched it
-   * recently and may be restarting.
-   */
+  /** Narrows one of this catalog's filters to the servers that are of one of these kinds. */
+  narrowToKinds(filter: TagFilterInput, kinds: readonly ServerKind[]): TagFilterInput {
+    const matches = filter as Matches;
+    const { key, shownAs } = this.#filterSources.get(matches) as FilterSource;
+    const kindsText = kinds.join('|');
+    return this.#cachedFilter(
+      `${kindsText} ${key}`,
+      { ...shownAs, [SERVER_KIND_TAG]: kindsText },
+      (tags) => kinds.some((kind) => kind === tags[SERVER_KIND_TAG]) && matches(tags),
+    );
+  }
+
+  /** Whether a server matches the filter, or matched it recently and may be restarting. */
+  hasServer(input: TagFilterInput): boolean {
+    return this.#workers.registry.poolOf(input).matching.length > 0 || this.#knownTags(input).length > 0;
+  }
+
+  /** The same as {@link hasServer}, for main servers (servers that are not fallbacks). */
   hasMainServer(input: TagFilterInput): boolean {
-    const { filter, matching } = this.#workers.registry.poolOf(input);
-    return [...matching, ...this.#recentPastOffers()].some(({ tags }) => isMainServer(tags) && filter.matches(tags));
+    return this.#knownTags(input).some(isMainServer);
   }
 
   /**
@@ -209,10 +226,19 @@ export class Catalog {
     return this.#offersOf(tags);
   }
 
-  #cachedFilter(key: string, shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
-    const filter = this.#filterCache.get(key) ?? describedFilter(shownAs, matches);
-    if (!this.#filterCache.has(key)) keepRecent(this.#filterCache, { key, value: filter, limit: MAX_CACHE_ENTRIES });
+  #cachedFilter(key: string, shownAs: Tags, matches: Matches): TagFilterInput {
+    const cachedFilter = this.#filterCache.get(key);
+    if (cachedFilter !== undefined) return cachedFilter;
+    const filter = describedFilter(shownAs, matches);
+    this.#filterSources.set(matches, { key, shownAs });
+    keepRecent(this.#filterCache, { key, value: filter, limit: MAX_CACHE_ENTRIES });
     return filter;
+  }
+
+  /** Returns the tags of the servers that match the filter now, or have matched it recently. */
+  #knownTags(input: TagFilterInput): readonly Tags[] {
+    const { filter, matching } = this.#workers.registry.poolOf(input);
+    return [...matching, ...this.#recentPastOffers()].map(({ tags }) => tags).filter((tags) => filter.matches(tags));
   }
 
   #allCurrentOffers(): readonly Offers[] {
@@ -296,6 +322,13 @@ export class Catalog {
     this.#offersByTags = new WeakMap();
     for (const { nodeId, tags } of registry.workers()) if (tags[LIST_TAG] === id) registry.matchAgain(nodeId);
   }
+}
+
+type Matches = (tags: Tags) => boolean;
+
+interface FilterSource {
+  readonly key: string;
+  readonly shownAs: Tags;
 }
 
 const PAST_OFFERS_TTL_MS = 600_000;
