@@ -86,8 +86,13 @@ export class MockModelServer {
   refusesUnread = false;
   /** What `/v1/models` says of each model besides its id. */
   details: object = { owned_by: 'llamacpp' };
-  /** As Ollama: `/api/embed` without an input loads the models, and `/api/ps` then has this length. */
+  /**
+   * As Ollama: `/api/embed` without an input loads the models, and `/api/ps` then has this length.
+   * A request with `truncate: false` is refused if its body has more words than that.
+   */
   contextLength: number | undefined;
+  /** The requests with `truncate: false`, if there is a `contextLength`. They are not in `requests`. */
+  readonly probes: { readonly url: string; readonly json: AnyJson }[] = [];
   isLoaded = false;
   running = 0;
   mostRunning = 0;
@@ -142,6 +147,11 @@ export class MockModelServer {
       this.isLoaded ||= url === '/api/embed';
       const models = this.isLoaded ? this.models.map((name) => ({ name, context_length: this.contextLength })) : [];
       return send(200, url === '/api/ps' ? { models } : { model: json.model, embeddings: [] });
+    }
+    if (this.contextLength !== undefined && json?.truncate === false) {
+      this.probes.push({ url, json });
+      if (body.split(' ').length <= this.contextLength) return send(200, { done: true });
+      return send(400, { error: 'the input length exceeds the context length' });
     }
     this.requests.push({ url, authorization: request.headersDistinct.authorization?.join(), json, body, headers });
     this.onRequest?.();

@@ -26,6 +26,15 @@ describe("Ollama's cut answer", () => {
     fallback.override = override;
     assert.match(await errorOf(pool.chat()), /^502 .*aborted/);
   });
+
+  it('is an error at /v1/responses, where it has text but no tokens', async (t) => {
+    const pool = await start(t);
+    const body = { status: 'completed', output: [{ content: [{ text: '10' }] }], usage: { total_tokens: 0 } };
+    const override = (response: ServerResponse) =>
+      response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(body));
+    await pool.server('ollama', {}, { ...OLLAMA, override });
+    assert.match(await errorOf(pool.post('/v1/responses', { model: 'smol', input: 'Hi' })), /^502 .*aborted/);
+  });
 });
 
 describe('a request with previous_response_id', () => {

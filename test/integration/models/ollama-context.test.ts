@@ -1,120 +1,96 @@
 import assert from 'node:assert/strict';
 import type { ServerResponse } from 'node:http';
 import { describe, it, type TestContext } from 'node:test';
-import type { AnyJson } from '../../support/mock-model-server.ts';
-import { ModelPool, SERVER_KINDS } from './pool.ts';
+import type { ExposeOptions } from '../../../src/models.ts';
+import type { AnyJson, MockModelServer } from '../../support/mock-model-server.ts';
+import { errorOf, ModelPool, SERVER_KINDS } from './pool.ts';
 
-interface InstalledModel {
-  readonly name: string;
-  readonly digest: string;
-  readonly weights: string;
-}
+const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' }, contextLength: 1_000 };
+const FITTING = 'word '.repeat(900);
+const TOO_LONG = 'word '.repeat(1_100);
+const chatOf = (content: string) => ({ messages: [{ role: 'user', content }] });
+const PROMPTS_BY_PATH = {
+  '/v1/chat/completions': chatOf,
+  '/v1/messages': chatOf,
+  '/v1/completions': (prompt: string) => ({ prompt }),
+  '/v1/responses': (input: string) => ({ input }),
+  '/v1/embeddings': (input: string) => ({ input: ['short', input] }),
+};
 
-interface LoadedModel extends InstalledModel {
-  readonly context: number;
-}
-
-const SMOL: InstalledModel = { name: 'smol:latest', digest: 'a1', weights: '/blobs/sha256-1' };
-/** The result of `ollama cp smol copy`. */
-const COPY: InstalledModel = { ...SMOL, name: 'copy:latest' };
-/** The result of `ollama create` with `FROM smol` and a system prompt. */
-const DERIVED: InstalledModel = { ...SMOL, name: 'derived:latest', digest: 'b2' };
-const OTHER: InstalledModel = { name: 'other:latest', digest: 'c3', weights: '/blobs/sha256-2' };
-const DEFAULT_CONTEXT = 2_048;
-
-/**
- * Loads models as Ollama's scheduler does: models with the same weights share one runner, which
- * keeps the name that loaded it until a request needs a different context length.
- */
-class MockOllama {
-  installed: InstalledModel[] = [SMOL, COPY, DERIVED, OTHER];
-  loaded: LoadedModel[] = [];
-  /** False stands for `OLLAMA_KEEP_ALIVE=0`. */
-  keepsModels = true;
-
-  respond(response: ServerResponse, json: AnyJson): void {
-    const body = this.#bodyFor(response.req.url, json);
-    response
-      .writeHead(body ? 200 : 404, { 'content-type': 'application/json' })
-      .end(JSON.stringify(body ?? { error: 'not found' }));
-  }
-
-  #bodyFor(path: string | undefined, json: AnyJson): object | undefined {
-    if (path === '/api/tags') return { models: this.installed.map(({ name, digest }) => ({ name, digest })) };
-    if (path === '/api/ps')
-      return { models: this.loaded.map(({ name, digest, context }) => ({ name, digest, context_length: context })) };
-    const model = this.installed.find(({ name }) => name === json.model || name === `${json.model}:latest`);
-    if (model === undefined) return undefined;
-    if (path === '/api/show')
-      return { modelfile: `# FROM ${model.name}\n\nFROM ${model.weights}\nTEMPLATE {{ .Prompt }}\n` };
-    // The routes under /v1 have no `options`.
-    const context = (path?.startsWith('/api/') && json.options?.num_ctx) || DEFAULT_CONTEXT;
-    if (
-      this.keepsModels &&
-      !this.loaded.some((runner) => runner.weights === model.weights && runner.context === context)
-    )
-      this.loaded = [...this.loaded.filter(({ weights }) => weights !== model.weights), { ...model, context }];
-    return { done: true };
-  }
-}
+/** Responds to Ollama's own API with this status, and to the other APIs with 200. */
+const failsOwnApi = (status: number) => ({
+  contextLength: undefined,
+  override: (response: ServerResponse) =>
+    response.writeHead(response.req.url?.startsWith('/api/') ? status : 200).end('{}'),
+});
 
 for (const kind of SERVER_KINDS)
-  describe(`a prompt that a main server has refused, with ${kind} servers and Ollama as the fallback`, () => {
-    async function start(t: TestContext) {
+  describe(`a prompt for Ollama, with ${kind} servers`, () => {
+    async function start(t: TestContext, options: ExposeOptions = {}, mock: Partial<MockModelServer> = {}) {
       const pool = new ModelPool(t, kind);
-      await pool.gateway();
-      const main = await pool.server('main');
-      const ollama = new MockOllama();
-      const mock = { models: [SMOL.name], details: { owned_by: 'library' }, override: ollama.respond.bind(ollama) };
-      await pool.server('ollama', { fallback: true }, mock);
-      const statusFor = async (
-        tokens: number,
-        path = '/v1/chat/completions',
-        request: object = {},
-      ): Promise<number> => {
-        main.override = (response) =>
-          response.writeHead(400).end(JSON.stringify({ error: { n_prompt_tokens: tokens } }));
-        const response = await pool.post(path, { model: 'smol', stream: false, ...request });
-        await response.arrayBuffer();
-        return response.status;
-      };
-      return { ollama, statusFor };
+      await pool.gateway({ workers: { waitForWorkerMs: 500 } });
+      const ollama = await pool.server('ollama', { capacity: 1, ...options }, { ...OLLAMA, ...mock });
+      return { pool, ollama };
     }
 
-    for (const model of [SMOL, COPY, DERIVED])
-      it(`is measured against its own model's context if that was loaded as ${model.name}`, async (t) => {
-        const { ollama, statusFor } = await start(t);
-        for (const context of [256, 8_192]) {
-          ollama.loaded = [
-            { ...OTHER, context },
-            { ...model, context: DEFAULT_CONTEXT },
-          ];
-          assert.deepEqual(
-            [await statusFor(1_000), await statusFor(3_000)],
-            [200, 400],
-            `beside a context of ${context}`,
-          );
+    it('gets 400 on every route if it exceeds the context, and is served if it fits', async (t) => {
+      const { pool, ollama } = await start(t);
+      for (const [path, promptOf] of Object.entries(PROMPTS_BY_PATH)) {
+        for (const stream of [false, true]) {
+          const refused = pool.post(path, { model: 'smol', stream, ...promptOf(TOO_LONG) });
+          assert.match(await errorOf(refused), /^400 .*raise OLLAMA_CONTEXT_LENGTH/, path);
         }
-      });
-
-    it('is served if its model was loaded under a name that has since been deleted', async (t) => {
-      const { ollama, statusFor } = await start(t);
-      ollama.loaded = [{ ...COPY, context: DEFAULT_CONTEXT }];
-      ollama.installed = [SMOL];
-      assert.equal(await statusFor(1_000), 200);
+        assert.equal((await pool.post(path, { model: 'smol', ...promptOf(FITTING) })).status, 200, path);
+      }
+      assert.deepEqual(
+        ollama.requests.map(({ url }) => url),
+        Object.keys(PROMPTS_BY_PATH),
+      );
     });
 
-    it('stays refused if only a different model is loaded', async (t) => {
-      const { ollama, statusFor } = await start(t);
-      ollama.loaded = [{ ...OTHER, context: 8_192 }];
-      ollama.keepsModels = false;
-      assert.equal(await statusFor(1_000), 400);
+    it('is served to each of many clients that wait for one slot', async (t) => {
+      const pool = new ModelPool(t, kind);
+      await pool.gateway();
+      await pool.server('ollama', { capacity: 1 }, OLLAMA);
+      const responses = await Promise.all(Array.from({ length: 20 }, () => pool.chat(chatOf(FITTING))));
+      assert.deepEqual(new Set(responses.map(({ status }) => status)), new Set([200]));
     });
 
-    it("is measured against the request's num_ctx, but only on the routes where Ollama reads it", async (t) => {
-      const { statusFor } = await start(t);
-      assert.equal(await statusFor(3_000, '/api/chat', { options: { num_ctx: 4_096 } }), 200);
-      assert.equal(await statusFor(1_000, '/api/chat', { options: { num_ctx: 512 } }), 400);
-      assert.equal(await statusFor(3_000, '/v1/chat/completions', { options: { num_ctx: 4_096 } }), 400);
+    it('goes to a server with a longer context', async (t) => {
+      const { pool } = await start(t);
+      await pool.server('long', { fallback: true });
+      assert.equal(((await (await pool.chat(chatOf(TOO_LONG))).json()) as AnyJson).id, 'long');
+    });
+
+    it("gets no probe if it is short, or in Ollama's own API", async (t) => {
+      const { pool, ollama } = await start(t);
+      assert.equal((await pool.chat(chatOf('word '.repeat(70)))).status, 200);
+      assert.equal((await pool.post('/v1/embeddings', { model: 'smol', input: Array(999).fill('a b') })).status, 200);
+      assert.equal((await pool.post('/api/chat', { model: 'smol', stream: false, ...chatOf(TOO_LONG) })).status, 200);
+      assert.deepEqual(ollama.probes, []);
+    });
+
+    it('gets a probe if Ollama does not tell its context', async (t) => {
+      const { pool } = await start(t, { paths: ['/v1/completions', '/api/generate'] });
+      assert.equal((await pool.post('/v1/completions', { model: 'smol', prompt: TOO_LONG })).status, 400);
+    });
+
+    it("is served if a proxy or the worker hides Ollama's own API", async (t) => {
+      const proxied = await start(t, {}, failsOwnApi(403));
+      const limited = await start(t, { paths: ['/v1/chat/completions'] });
+      for (const { pool } of [proxied, limited]) assert.equal((await pool.chat(chatOf(FITTING))).status, 200);
+    });
+
+    it('stays refused if another server has refused it, and its probe fails', async (t) => {
+      const { pool } = await start(t, { fallback: true }, failsOwnApi(403));
+      const override = (response: ServerResponse) => response.writeHead(400).end('{"error":{"message":"too long"}}');
+      await pool.server('main', {}, { override });
+      assert.match(await errorOf(pool.chat()), /^400 .*too long/);
+    });
+
+    it('is not sent unchecked if Ollama is too busy for the probe', async (t) => {
+      const { pool, ollama } = await start(t, {}, failsOwnApi(503));
+      assert.equal((await pool.chat(chatOf(TOO_LONG))).status, 503);
+      assert.ok(ollama.requests.every(({ url }) => url.startsWith('/api/')));
     });
   });

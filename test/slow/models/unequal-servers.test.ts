@@ -19,7 +19,7 @@ const refuseInEvent = (message: string) => (response: ServerResponse) =>
   events(response).end(`data: {"error":{"code":400,"message":"${message}"}}\n\n`);
 const untilWaiting = (pool: ModelPool, count: number) =>
   until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === count);
-const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' }, contextLength: 4 };
+const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' }, contextLength: 0 };
 const PATHS = ['/v1/chat/completions', '/v1/messages', '/v1/responses', '/v1/embeddings'];
 
 /** Has the server fail its health check, and waits until the gateway knows. */
@@ -185,12 +185,13 @@ for (const kind of SERVER_KINDS)
 
       assert.equal((await pool.chat({ messages: [{ role: 'user', content: 'word '.repeat(2_100) }] })).status, 400);
       assert.equal((await pool.post('/v1/responses', { previous_response_id: 'gone' })).status, 400);
-      main.override = tooLong(2_049);
-      assert.deepEqual(await (await pool.chat()).json(), { error: { message: 'too long', n_prompt_tokens: 2_049 } });
+      main.override = tooLong(2_100);
+      const response = await pool.chat({ messages: [{ role: 'user', content: 'word '.repeat(2_100) }] });
+      assert.deepEqual(await response.json(), { error: { message: 'too long', n_prompt_tokens: 2_100 } });
       assert.equal(ollama.requests.length, 6);
     });
 
-    it('keep the refusal if Ollama does not tell its context, and stop loading when the client leaves', async (t) => {
+    it('keep the refusal if Ollama cannot check the prompt, and stop loading when the client leaves', async (t) => {
       const pool = await start(t);
       await pool.server('main', {}, { override: refuse(400) });
       const ollama = await pool.server('ollama', { fallback: true }, { ...OLLAMA, contextLength: undefined });
@@ -201,13 +202,13 @@ for (const kind of SERVER_KINDS)
       ollama.override = onLoad((response) => response.on('close', () => closed.resolve()) && client.abort());
       await assert.rejects(pool.chat({}, { signal: client.signal }));
       await closed.promise;
-      await pool.server('limited', { fallback: true, paths: [PATHS[0], '/api/chat'] }, OLLAMA);
-      const loads = [(response) => response.end('{}'), refuse(404), refuse(500), (response) => response.destroy()];
+      await pool.server('limited', { fallback: true, paths: [PATHS[0]] }, OLLAMA);
+      const loads = [refuse(404), refuse(500), (response) => response.destroy()];
       for (const override of [refuse(404), ...loads.map(onLoad)]) {
         ollama.override = override;
         assert.match(await errorOf(pool.chat()), /^400 .*refused with 400/);
       }
-      assert.deepEqual(new Set(ollama.requests.map(({ url }) => url)), new Set(['/api/embed', '/api/ps']));
+      assert.deepEqual(new Set(ollama.requests.map(({ url }) => url)), new Set(['/api/embed', '/api/chat']));
     });
 
     it('keep a refused request from an Ollama that joins while it waits', async (t) => {

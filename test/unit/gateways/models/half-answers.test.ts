@@ -50,6 +50,35 @@ describe('a response without a stream', () => {
   });
 });
 
+describe('a response of /v1/responses', () => {
+  const response = (text: string, tokens: number, status = 'completed') => ({
+    status,
+    output: [{ type: 'message', content: [{ type: 'output_text', text }] }],
+    usage: { total_tokens: tokens },
+  });
+  for (const [what, body, isOllama, outcome] of [
+    ["Ollama's text without tokens", response('10', 0), true, 'aborted'],
+    ["Ollama's long text without tokens", response('0'.repeat(1e5), 0), true, 'aborted'],
+    ["Ollama's text with tokens", response('10', 7), true, 'ok'],
+    ["Ollama's response after only loading the model", response('', 0), true, 'ok'],
+    ["another server's text without tokens", response('10', 0), false, 'ok'],
+    ['cancelled', response('10', 7, 'cancelled'), false, 'aborted'],
+  ] as const)
+    it(`counts as ${outcome} if it is ${what}`, () => {
+      assert.equal(
+        read('/v1/responses', JSON.stringify(body), { type: 'application/json', isOllama }).outcome,
+        outcome,
+      );
+    });
+
+  it('loses the last event of its stream if it is cancelled', () => {
+    const text = event({ type: 'response.output_text.delta' });
+    const last = event({ type: 'response.completed', response: response('10', 7, 'cancelled') });
+    const { outcome, output } = read('/v1/responses', text + last);
+    assert.deepEqual([outcome, output], ['aborted', text]);
+  });
+});
+
 describe('a streamed message', () => {
   const text = event({ type: 'content_block_delta' });
   const stopReason = (reason: string | null) => event({ type: 'message_delta', delta: { stop_reason: reason } });
