@@ -200,10 +200,10 @@ export class Catalog {
   narrowToKinds(filter: TagFilterInput, kinds: readonly ServerKind[]): TagFilterInput {
     const matches = filter as Matches;
     const { key, shownAs } = this.#filterSources.get(matches) as FilterSource;
-    const kindsText = kinds.join('|');
+    // The description stays the same, because it is a label of the metrics.
     return this.#cachedFilter(
-      `${kindsText} ${key}`,
-      { ...shownAs, [SERVER_KIND_TAG]: kindsText },
+      `${kinds.join()} ${key}`,
+      shownAs,
       (tags) => kinds.some((kind) => kind === tags[SERVER_KIND_TAG]) && matches(tags),
     );
   }
