@@ -81,11 +81,11 @@ describe("a job's id in a worker thread", () => {
 
   it('reaches the handler, and is not in its metadata', async (t) => {
     const options = () => ({ metadata: withJobId(undefined, 'job-1') });
-    assert.deepEqual(await callThread(t, { options }), ['job-1', []]);
+    assert.deepEqual(await callThread(t, { options }), ['job-1', false]);
   });
 
   it('cannot be set by a forwarded header', async (t) => {
-    assert.deepEqual(await callThread(t, {}), [null, ['rpcnet-job']]);
+    assert.deepEqual(await callThread(t, {}), [null, true]);
   });
 });
 

@@ -9,6 +9,6 @@ export default callers.implement({
     const { tenant, user } = context.callOptions();
     return [context.tenant, context.user, tenant, user];
   },
-  /** Returns the id of the call's job, and the keys of the metadata that it could pass on. */
-  job: (context) => [context.jobId ?? null, Object.keys(context.metadata)],
+  /** Returns the id of the call's job, and whether the metadata that it could pass on has the id's key. */
+  job: (context) => [context.jobId ?? null, 'rpcnet-job' in context.metadata],
 });
