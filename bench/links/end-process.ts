@@ -54,7 +54,7 @@ async function serve(): Promise<void> {
       for (;;) yield CHUNK;
     },
   });
-  console.log(await new Server(identity).register(service).listen(ADDRESS));
+  console.log(await new Server({ ...identity, clientAuth: 'request' }).register(service).listen(ADDRESS));
 }
 
 async function measure({ transport, load, isApart }: Scenario): Promise<Figures> {

@@ -58,7 +58,9 @@ async function serve(): Promise<void> {
     upload: (chunks) => readChecked(chunks),
     downloadForever: () => fileChunks(Number.MAX_SAFE_INTEGER),
   });
-  console.log(await new Server(identity).register(service).listen(`${HOST}:${PORTS.rpc}`));
+  console.log(
+    await new Server({ ...identity, clientAuth: 'request' }).register(service).listen(`${HOST}:${PORTS.rpc}`),
+  );
 }
 
 /** As with RpcNet, a download begins with a request, and an upload ends with a response. */

@@ -5,8 +5,7 @@ import type { NodeStatus } from '../cluster/admin/admin-protocol.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 import { describeIncompatibility } from '../rpc/engine/served-methods.ts';
 import { layoutMethod, type ServedLayout } from '../rpc/wire/method-layout.ts';
-import { connect } from './connect.ts';
-import { expectNode } from './operator.ts';
+import { connectToNode } from './operator.ts';
 
 /** The definitions of one node's methods, or why they could not be read. */
 export type NodeDefinitions =
@@ -41,7 +40,7 @@ export function createDefinitionReader(identity: ClientOptions): (node: NodeStat
 
 async function readMethods(node: NodeStatus, identity: ClientOptions): Promise<readonly ServedLayout[]> {
   const options = { ...identity, connectTimeoutMs: NODE_TIMEOUT_MS };
-  const client = await connect(node.address, options, expectNode(node, identity));
+  const client = await connectToNode(node, options);
   try {
     const methods: ServedLayout[] = [];
     for (const { name } of await client.methods()) {

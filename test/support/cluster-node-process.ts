@@ -39,7 +39,7 @@ export interface ToldEvent {
 /** A process with one node of a cluster, until its standard input ends. It prints `"joined"` first. */
 const { transport, address, identity, options } = scenarioInput() as ClusterNodeInput;
 
-const server = new Server({ ...identity, transport });
+const server = new Server({ ...identity, transport, clientAuth: 'require' });
 await server.listen(address);
 const cluster = await server.enableCluster(options);
 const events: ToldEvent[] = [];

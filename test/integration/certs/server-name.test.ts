@@ -39,10 +39,15 @@ describe('a client that dials pay.example', () => {
       assert.equal(await call(laptop, { serverName: 'localhost' }), 'anonymous');
     });
 
-    it(`accepts a node's certificate over ${transport}, unless serverName is set`, async () => {
+    it(`refuses a node's certificate over ${transport}, until serverName is localhost`, async () => {
       const node = await issue('worker', { by, nodeId: 'worker-1' });
-      assert.equal(await call(node), 'anonymous');
-      await assert.rejects(call(node, { serverName: 'pay.example' }), { code: 'UNAUTHENTICATED' });
+      // The QUIC engine does not report which names a refused certificate has.
+      const message =
+        transport === 'quic'
+          ? /set serverName \(--server-name for a command\).*localhost for a cluster node/
+          : /belongs to a cluster node.*serverName: 'localhost'.*--server-name localhost/;
+      await assert.rejects(call(node), { code: 'UNAUTHENTICATED', message });
+      assert.equal(await call(node, { serverName: 'localhost' }), 'anonymous');
     });
 
     it(`refuses a node of another authority over ${transport}`, async () => {

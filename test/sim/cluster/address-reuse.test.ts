@@ -5,7 +5,8 @@ import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
-import { Server } from '../../../src/index.ts';
+import { Client, Server } from '../../../src/index.ts';
+import { CLUSTER_NAME } from '../../../src/rpc/client/client-options.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, startNodes, strangerAs } from '../../support/test-nodes.ts';
 
@@ -32,7 +33,7 @@ describe('a node that gets the address of a dead node of another cluster', () =>
 
 describe('a worker of a cluster with another name, at the address of a dead worker', () => {
   for (const joinsLate of [false, true])
-    it(`gets none of its calls${joinsLate ? ' once it has joined, also over a connection from before' : ''}`, async () => {
+    it(`gets none of its calls${joinsLate ? ', neither before nor after it has joined' : ''}`, async () => {
       const network = new TestCluster();
       const caller = await network.node('caller', { clusterName: 'prod' });
       const worker = await network.node('w', { clusterName: 'prod', seeds: ['caller:1000'], tags: { role: 'worker' } });
@@ -49,12 +50,24 @@ describe('a worker of a cluster with another name, at the address of a dead work
       const other = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('w') });
       other.registerRaw('W.who', () => Buffer.from('staging'));
       await network.run(other.listen('w:1000'));
-      if (joinsLate) assert.equal(await ask(), 'staging');
+      if (joinsLate) assert.equal(await ask(), 'failed');
       await network.run(other.enableCluster({ nodeId: 'w', clusterName: 'staging' }));
       await network.advance(100);
       assert.deepEqual([await ask(), await ask()], ['failed', 'failed']);
       assert.equal(workers.registry.workers().length, 1, 'it was found failed too early for this test');
     });
+
+  it('closes an earlier connection that names only the other cluster when it joins', async () => {
+    const network = new TestCluster();
+    const other = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('w') });
+    other.registerRaw('W.who', () => Buffer.from('staging'));
+    await network.run(other.listen('w:1000'));
+    const options = { runtime: network.host('caller'), whenDisconnected: 'fail', [CLUSTER_NAME]: 'prod' } as const;
+    const client = await network.run(Client.connect('w:1000', options));
+    await network.run(other.enableCluster({ nodeId: 'w', clusterName: 'staging' }));
+    await network.advance(100);
+    await assert.rejects(network.run(client.callRaw('W.who', Buffer.alloc(0))), { message: /another cluster/ });
+  });
 });
 
 describe('a node that gets the address and the name of a node of another cluster', () => {

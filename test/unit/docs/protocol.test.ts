@@ -80,6 +80,7 @@ describe('docs/internals/protocol.md', () => {
       connectionCreditBytes: true,
       methods: true,
       clusterName: true,
+      nodeId: true,
     };
     assertRows('HELLO', [['magic'], ...Object.keys(hello).map((name) => [name]), ['name'], ['kind'], ['fingerprint']]);
   });

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { defaultServerName, dialAsNode } from '../../../src/rpc/client/server-name.ts';
+import { defaultServerName } from '../../../src/rpc/client/server-name.ts';
 
 describe('the default server name', () => {
   for (const host of ['127.0.0.1', '127.3.2.1', '::1', '::ffff:127.0.0.1', '0.0.0.0', '::'])
@@ -11,25 +10,4 @@ describe('the default server name', () => {
     it(`is the host for ${host}`, () => assert.equal(defaultServerName(host), host));
 
   it('has no IPv6 zone', () => assert.equal(defaultServerName('fe80::1%2'), 'fe80::1'));
-});
-
-describe('the second handshake with a node', () => {
-  const refusal = new RpcError('UNAUTHENTICATED', 'another name');
-  const outage = new RpcError('UNAVAILABLE', 'no response');
-
-  it('accepts the certificate of a role', async () => {
-    const connection = { peer: { certificate: { subjectNames: ['URI:rpcnet:role:worker'] } } };
-    assert.equal(await dialAsNode(async () => connection, refusal), connection);
-  });
-
-  it('does not happen if the server was unreachable', async () => {
-    await assert.rejects(dialAsNode(assert.fail, outage), outage);
-  });
-
-  it('reports an outage as such, so that the client tries again', async () => {
-    await assert.rejects(
-      dialAsNode(() => Promise.reject(outage), refusal),
-      outage,
-    );
-  });
 });

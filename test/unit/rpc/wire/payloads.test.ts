@@ -231,6 +231,15 @@ describe('a HELLO', () => {
     assert.deepEqual(readHello(new ByteReader(writer.take())), hello);
   });
 
+  for (const expected of [{ clusterName: 'shop' }, { nodeId: 'worker-1' }, { clusterName: 'shop', nodeId: 'worker-1' }])
+    it(`of a client carries ${Object.keys(expected).join(' and ')}, also before what a later version appended`, () => {
+      const writer = new ByteWriter();
+      writeHello({ ...hello, methods: [], ...expected }, writer);
+      writer.writeString('from the future');
+      const { clusterName, nodeId } = readHello(new ByteReader(writer.take()), false);
+      assert.deepEqual({ clusterName, nodeId }, { clusterName: undefined, nodeId: undefined, ...expected });
+    });
+
   it('is understood when the version ranges overlap, and only then', () => {
     assert.equal(commonVersion(hello), 1);
     assert.equal(commonVersion({ ...hello, minVersion: 2 }), undefined);
