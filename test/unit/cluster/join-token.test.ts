@@ -47,7 +47,8 @@ describe('a server without the join token', () => {
     const b = await startNameless(network, 'b', { seeds: ['a:1000'] });
     const askB = (): Promise<unknown> => network.run(a.cluster.inspector.report('b'));
     await askB();
-    b.server.attachCluster({ leave: async () => undefined, releaseKeys: () => undefined } as ClusterMembership);
+    const neverLeaves = { localNodeId: () => 'b', leave: async () => undefined, releaseKeys: () => undefined };
+    b.server.attachCluster(neverLeaves as ClusterMembership);
     await network.run(b.server.close());
     const calls = await startImpostor(network, 'b');
     await assert.rejects(askB(), /another certificate/);
