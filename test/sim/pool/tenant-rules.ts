@@ -28,8 +28,11 @@ export function checkShares(history: History, call: Call): void {
     const begun = theirs
       .filter((other) => isSameMethod(call, other) && (other.priority ?? 0) === (call.priority ?? 0))
       .flatMap(({ runs }) => runs.slice(0, 1))
-      .filter(({ startedAt }) => startedAt > from && startedAt < to);
-    const unfair = begun.filter(({ startedAt }) => fewestRunning(theirs, startedAt) > mostRunning(own, startedAt));
+      .filter(({ startedAt }) => startedAt > from && startedAt < to)
+      .filter((run) => !beganBesideStreams(run, theirs));
+    const unfair = begun.filter(
+      ({ startedAt }) => surelyRunning(theirs, startedAt).length > mostRunning(own, startedAt),
+    );
     // One call can get ahead while this one is on its way to a worker that refuses it.
     if (unfair.length >= 2)
       history.violate('fewestRunning', `waited while ${tenant} began calls ${unfair.map((run) => run.call.id)}`, call);
@@ -48,9 +51,18 @@ function leadOf(begun: readonly Run[], own: readonly Call[], [from, to]: readonl
   return sum(lengths) - sum(ownLengths) - allowedMs;
 }
 
-/** How many of the calls were running for certain when the caller sent a call that began at `at`. */
-function fewestRunning(calls: readonly Call[], at: number): number {
-  return calls.filter(({ runs }) => runs.some((run) => run.startedAt < at - TRAVEL_MS && endOf(run) > at)).length;
+/**
+ * pool.md: "A tenant that runs only streams, such as subscriptions, keeps its round-robin turn for
+ * a call of another method."
+ */
+function beganBesideStreams({ call, startedAt }: Run, calls: readonly Call[]): boolean {
+  const running = surelyRunning(calls, startedAt);
+  return running.length > 0 && running.every((other) => streamsResponses(other) && !isSameMethod(call, other));
+}
+
+/** The calls that were running for certain when the caller sent a call that began at `at`. */
+function surelyRunning(calls: readonly Call[], at: number): Call[] {
+  return calls.filter(({ runs }) => runs.some((run) => run.startedAt < at - TRAVEL_MS && endOf(run) > at));
 }
 
 /** How many attempts of the calls can have been running then. */
