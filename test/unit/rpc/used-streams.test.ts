@@ -244,6 +244,19 @@ for (const via of ['a client', 'a pool'])
       }
     });
 
+    it('is refused if it is a cursor whose call failed while it was sending', async () => {
+      const { worker, send } = await start(via);
+      for (const method of Object.keys(CALLS)) {
+        let rowsLeft = 5_000;
+        const cursor = {
+          next: async () => (rowsLeft-- > 0 ? { value: 'x'.repeat(1_000) } : { done: true }),
+          [Symbol.asyncIterator]: () => cursor,
+        };
+        Object.assign(worker, { failures: 1, readsRows: 100 });
+        assert.deepEqual([await send(method, cursor), await send(method, cursor)], ['FAILED_PRECONDITION', REFUSED]);
+      }
+    });
+
     it('goes on after a failed call if it is an outbox with new rows', async () => {
       const { worker, send } = await start(via);
       for (const method of Object.keys(CALLS)) {
