@@ -14,8 +14,8 @@ export interface Generation {
 }
 
 /**
- * Answers prompts with numbered tokens, one at a time. A real worker would run a model here. When the worker shuts down, the stream ends without `done`.
- * @throws RpcError `UNAVAILABLE` when the worker fails: the client then goes on at another one.
+ * Answers prompts with numbered tokens, one at a time. A real worker would run a model here.
+ * @throws RpcError `UNAVAILABLE` when the worker fails or shuts down: the client then goes on at another one.
  */
 export async function* generateTokens(
   prompts: AsyncIterable<PromptRequest>,
@@ -29,9 +29,8 @@ export async function* generateTokens(
     for (let sequence = firstSequence; sequence < firstSequence + tokenCount; sequence++) {
       await sleep(tokenIntervalMs, undefined, { signal });
       if (state.isFailed) throw new RpcError('UNAVAILABLE', `${label} simulates a failure`);
-      // Returning is safe only because the client counts its tokens and asks for the rest. Other
-      // handlers should call `closing.throwIfAborted()`, or their stream would look complete.
-      if (closing.aborted) return;
+      // A handler that returned here would make its stream look complete.
+      closing.throwIfAborted();
       yield { kind: 'token', text: `token-${sequence}`, sequence };
     }
     yield { kind: 'done', prompt };
