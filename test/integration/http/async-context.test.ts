@@ -7,13 +7,13 @@ import { type AddressInfo, connect } from 'node:net';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { defineService } from '../../../src/index.ts';
+import { batched, defineService, stream } from '../../../src/index.ts';
 
 const user = new AsyncLocalStorage<string>();
 const accounts = defineService('Accounts', { me: { output: z.string(), safe: true } });
-// A handler must see no store, least of all that of another request.
+// A handler must see the same user as its route's function.
 const gateway = new HttpGateway(
-  accounts.implement({ me: ({ metadata }) => `${metadata.user}${user.getStore() ?? ''}` }),
+  accounts.implement({ me: ({ metadata }) => (metadata.user === user.getStore() ? user.getStore() : 'another') }),
 );
 gateway.route('/me', accounts.methods.me, () => ({ metadata: { user: user.getStore() ?? 'anonymous' } }));
 const signIn: http.RequestListener = (request, response) =>
@@ -42,5 +42,78 @@ describe('what a middleware puts into an AsyncLocalStorage stays with its reques
     const ask = async (name: string): Promise<string> =>
       (await client.request({ ':path': '/me', user: JSON.parse(name) }).toArray()).join('');
     assert.deepEqual(await Promise.all(USERS.map(ask)), USERS);
+  });
+});
+
+describe("a gateway's own service", () => {
+  const seenUser = () => user.getStore() ?? 'nobody';
+  const profiles = defineService('Profiles', {
+    one: { input: z.object({}).transform(seenUser), output: z.string(), safe: true },
+    many: { output: stream(z.string()) },
+  });
+  const names = Array.from({ length: 20 }, (_, index) => `user${index}`);
+
+  function createGateway(t, handlers) {
+    const service = profiles.implement({ one: seenUser, many: () => [], ...handlers });
+    const created = new HttpGateway(service).routes('/', profiles.methods, { one: true, many: true });
+    t.after(() => created.close());
+    return created;
+  }
+
+  function post(target, name, { path = '/one', signal = undefined } = {}) {
+    const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}', signal };
+    return user.run(name, async () => (await target.fetch(new Request(`http://gateway${path}`, init))).text());
+  }
+
+  it('runs each schema and handler as its own request, although another request created the gateway', async (t) => {
+    const one = async (schemaUser) => `${schemaUser} ${await Promise.resolve().then(seenUser)}`;
+    const lateGateway = user.run('first', () => createGateway(t, { one }));
+    const responses = await Promise.all(names.map((name) => post(lateGateway, name)));
+    assert.deepEqual(
+      responses,
+      names.map((name) => `"${name} ${name}"`),
+    );
+  });
+
+  it('runs each step of a stream as its own request', async (t) => {
+    async function* many() {
+      yield seenUser();
+      yield seenUser();
+    }
+    const lateGateway = user.run('first', () => createGateway(t, { many }));
+    for (const [index, text] of (
+      await Promise.all(names.map((name) => post(lateGateway, name, { path: '/many' })))
+    ).entries())
+      assert.deepEqual(text.match(/user\d+|first|nobody/g), [names[index], names[index]]);
+  });
+
+  it("runs nothing as the gateway's creator for requests that are cancelled at any moment", async (t) => {
+    const seen = new Set();
+    const one = (schemaUser) => {
+      seen.add(schemaUser).add(seenUser());
+      return '';
+    };
+    const lateGateway = user.run('first', () => createGateway(t, { one }));
+    await post(lateGateway, 'later');
+    for (let steps = 0; steps < 100; steps++) {
+      const leaving = new AbortController();
+      const response = post(lateGateway, 'later', { signal: leaving.signal }).catch(() => undefined);
+      for (let step = 0; step < steps; step++) await null;
+      leaving.abort();
+      await response;
+    }
+    await post(lateGateway, 'later');
+    assert.deepEqual([...seen], ['later']);
+  });
+
+  it("keeps a request's user out of a batch that its handler creates", async (t) => {
+    let batch = null;
+    const one = async (request, context) => {
+      await null;
+      batch ??= batched({ maxItems: 4, maxWaitMs: 1 }, (requests) => requests.map(seenUser));
+      return batch(request, context);
+    };
+    const earlyGateway = createGateway(t, { one });
+    for (const name of ['first', 'second']) assert.equal(await post(earlyGateway, name), '"nobody"');
   });
 });
