@@ -1,0 +1,15 @@
+import { type } from 'arktype';
+import { type DefinedService, defineService } from '../../../src/rpc/defined-service.ts';
+import type { ServiceRegistration } from '../../../src/rpc/service.ts';
+import type { StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
+
+type Methods = { keysOf: { input: StandardSchema<{ name: string }>; output: StandardSchema<string[]> } };
+
+/** A service that returns the keys of the request that its handler gets. */
+export const profiles: DefinedService<Methods, StandardSchema<never>> = defineService<Methods>('Profiles', {
+  keysOf: { input: type({ name: 'string' }), output: type('string[]') },
+});
+
+export default function load(): ServiceRegistration {
+  return profiles.implement({ keysOf: (request) => Object.keys(request) });
+}
