@@ -2,6 +2,11 @@
 import type { PageCall } from './page-call.ts';
 import { FRAME_HEAD_BYTES } from './protocol.ts';
 
+/** Returns the media type of a successful response, and an empty string for any other. */
+export function resultTypeOf({ ok, headers }: Response): string {
+  return ok ? (headers.get('content-type') ?? '') : '';
+}
+
 /** Yields the bytes of a download. @throws HttpClientError if the download is cut off */
 export async function* readDownload(call: PageCall, response: Response): AsyncGenerator<Uint8Array, undefined> {
   let headBytes = 0;
@@ -31,7 +36,7 @@ export async function* readLines(call: PageCall, response: Response): AsyncGener
   for await (const chunk of readChunks(call, response, true)) {
     const lines = decoder.decode(chunk, { stream: true }).split('\n');
     lines[0] = rest + lines[0];
-    rest = lines.pop() ?? '';
+    rest = lines.pop() as string;
     yield* lines;
   }
 }
