@@ -101,6 +101,9 @@ describe('a value of JSON', () => {
 
   for (const [type, value, member, firstByte] of [
     ['choice(string,date)', '2026-06-01 (notes)', 'a string', 0],
+    ['choice(string,date)', '2026-06-01', 'a string', 0],
+    ['choice(date,string)', '2026-06-01T12:00:00.000Z', 'a string', 1],
+    ['choice(number,date)', '2026-06-01T12:00:00.000Z', 'a date', 1],
     ['choice(string,number)', 'NaN', 'a string', 0],
     ['choice(string,float32)', 'Infinity', 'a string', 0],
     ['choice(boolean,number)', 'NaN', 'a number', 1],
