@@ -7,6 +7,7 @@ import { type Readable, Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { describe, it, type TestContext } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
+import { gzipSync } from 'node:zlib';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, stream } from '../../../src/index.ts';
@@ -144,6 +145,39 @@ for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
       assert.equal(await post('/save', '', false), '200 "undefined"');
     });
   });
+
+describe('a middleware that leaves {} in request.body, as the parsers of Express 4 do', () => {
+  const consume = async (incoming: Readable): Promise<void> => {
+    await text(incoming);
+    Object.assign(incoming, { body: {} });
+  };
+
+  it('causes 500 and a log line if the body had a field', async (t) => {
+    const { post, handled, logs } = await start(t, 'HTTP/1.1', consume);
+    for (const body of [bodyWith(3), '{"a":0}']) assert.match(await post('/save', body, false), /^500 /);
+    assert.deepEqual(handled, []);
+    assert.match(logs.join(), /sent 14 bytes, but request\.body is \{\}.*mount express\.json\(\)/);
+  });
+
+  it('passes an empty request on', async (t) => {
+    const { post } = await start(t, 'HTTP/1.1', consume);
+    for (const body of ['', '{}', '{\n}\n']) assert.equal(await post('/save', body, false), '200 "undefined"');
+    assert.equal(await post('/save', '{}', true), '200 "undefined"');
+  });
+
+  it('passes a compressed empty request on, although that is long enough for a field', async (t) => {
+    const { server } = await start(t, 'HTTP/1.1', consume);
+    const headers = { 'content-type': 'application/json', 'content-encoding': 'gzip' };
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/save`;
+    const sent = request(url, { method: 'POST', headers, agent: false }).end(gzipSync('{}'));
+    assert.equal(await text((await once(sent, 'response'))[0]), '"undefined"');
+  });
+
+  it('does no harm if the body is still unread', async (t) => {
+    const { post } = await start(t, 'HTTP/1.1', async (incoming) => Object.assign(incoming, { body: {} }));
+    assert.equal(await post('/save', bodyWith(3), false), '200 "3"');
+  });
+});
 
 describe('a Request whose body was consumed before a framework wrapped it', () => {
   it('gets 500 from gateway.fetch, because its Content-Length announces a body', async (t) => {
