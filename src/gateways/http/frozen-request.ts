@@ -1,8 +1,7 @@
 // Makes a route's change to `request` fail if it could have no effect. For a method of
 // `defineService`, a route's callbacks see the output of the schema, but the call sends the schema's
 // input. So after `request.owner = tenant`, the handler would still get the client's `owner`.
-import { toObject } from '../../rpc/wire/dynamic/json-scalars.ts';
-import { isRecord } from '../../rpc/wire/values/containers.ts';
+import { isRecord, setEntry } from '../../rpc/wire/values/containers.ts';
 
 type Container = Record<string, unknown> | unknown[];
 
@@ -12,34 +11,30 @@ type Container = Record<string, unknown> | unknown[];
  * default may return an object that the application also uses elsewhere. It may contain cycles.
  */
 export function frozenCopy(request: unknown): unknown {
-  const copies = new Map<unknown, Container>();
+  const copies = new Map<Container, Container>();
   const copyOf = (value: unknown): unknown => {
     if (!Array.isArray(value) && !isRecord(value)) return value;
-    const copy = copies.get(value) ?? shallowCopy(value as Container);
-    copies.set(value, copy);
+    const original = value as Container;
+    const copy = copies.get(original) ?? emptyLike(original);
+    copies.set(original, copy);
     return copy;
   };
   const root = copyOf(request);
-  // The loop also visits the copies that it adds itself.
-  for (const copy of copies.values()) {
-    const parts = copy as Record<string | number, unknown>;
-    for (const key of Array.isArray(copy) ? copy.keys() : Object.keys(copy)) {
-      const part = parts[key];
-      if (typeof part === 'object') parts[key] = copyOf(part);
+  // The loop also visits the entries that it adds itself. Objects are filled key by key, because
+  // Node.js 20 takes twice as long to freeze an object that a spread has created.
+  for (const [original, copy] of copies) {
+    if (Array.isArray(original)) {
+      for (const item of original) (copy as unknown[]).push(copyOf(item));
+    } else {
+      for (const key of Object.keys(original)) setEntry(copy as Record<string, unknown>, key, copyOf(original[key]));
     }
     Object.freeze(copy);
   }
   return root;
 }
 
-function shallowCopy(container: Container): Container {
-  if (Array.isArray(container)) return container.slice();
-  // `Object.keys` lists integer keys first. Spreading an object with such a key could make V8
-  // allocate a long array for it, which `toObject` avoids.
-  const hasIntegerKey = /^\d/u.test(Object.keys(container)[0] ?? '');
-  const copy = hasIntegerKey ? toObject(Object.entries(container)) : { ...container };
-  const prototype = Object.getPrototypeOf(container);
-  return prototype === Object.prototype ? copy : Object.setPrototypeOf(copy, prototype);
+function emptyLike(container: Container): Container {
+  return Array.isArray(container) ? [] : Object.create(Object.getPrototypeOf(container));
 }
 
 /**
