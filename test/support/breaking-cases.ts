@@ -6,7 +6,7 @@ export const BREAKING_CASES: readonly EvolutionCase[] = [
     row: 'renamed optional field',
     what: 'a renamed optional field',
     check: 'breaking',
-    says: /A\.note seems to be renamed to remark/u,
+    says: /A\.note may be renamed or moved to remark/u,
     before: A('id: string; note?: string'),
     after: A('id: string; remark?: string'),
     oldToNew: [

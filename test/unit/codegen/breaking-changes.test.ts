@@ -24,15 +24,24 @@ function breaksOf(...versions) {
 describe('a removed optional field', () => {
   for (const type of ['string', '{ text: string }', '{ text: string }[]', '{ a: 1 } | { b: 1 }'])
     it(`is breaking if its object gains another field of the type ${type}`, () => {
-      assert.match(breaksOf(A(`note?: ${type}`), A(`remark?: ${type}`)), /A\.note seems to be renamed to remark/u);
+      assert.match(breaksOf(A(`note?: ${type}`), A(`remark?: ${type}`)), /A\.note may be renamed or moved to remark/u);
     });
 
   it('is breaking if an earlier field of its type comes back', () => {
-    assert.match(breaksOf(A('a?: string'), A('b?: string'), A('a?: string')), /A\.b seems to be renamed to a/u);
+    assert.match(breaksOf(A('a?: string'), A('b?: string'), A('a?: string')), /A\.b may be renamed or moved to a/u);
   });
 
-  it('is compatible if the new field has another type, or is in another object', () => {
-    assert.equal(breaksOf(A('note?: { a: string }'), A('remark?: { b: string }')), '');
+  it('is breaking if the new field has another type', () => {
+    assert.match(breaksOf(A('id?: number'), A('ids?: number[]')), /A\.id may be renamed or moved to ids/u);
+    assert.match(breaksOf(A('note?: { a: string }'), A('remark?: { b: string }')), /renamed or moved to remark/u);
+  });
+
+  it('is breaking if another object gains a field of its name', () => {
+    const moved = breaksOf(A('note?: string; b: { id: 1 }'), A('b: { id: 1; note?: string }'));
+    assert.match(moved, /A\.note may be renamed or moved to note/u);
+  });
+
+  it('is compatible if another object gains a field of another name', () => {
     assert.equal(breaksOf(A('note?: string; b: { id: 1 }'), A('b: { id: 1; remark?: string }')), '');
   });
 
@@ -40,6 +49,40 @@ describe('a removed optional field', () => {
     const reverted = lockAfter([A('id: string')]);
     for (const versions of [[A('id: string; note?: string')], [A('id: string; note?: string'), A('id: string')]])
       assert.match(breaks(lockAfter(versions), reverted), /A\.note has lost its reserved place/u);
+  });
+});
+
+describe('a self-describing type', () => {
+  const contact = (fields) => A(`to: { email: string; ${fields} } | { phone: string }`);
+
+  it('may not lose one optional property and gain another', () => {
+    assert.match(breaksOf(contact('note?: string'), contact('comment?: number')), /may have a renamed property/u);
+  });
+
+  it('may not rename a property although another member has it, or accepts the object', () => {
+    for (const other of ["{ kind: 'b'; note?: string }", "{ kind: 'a'; more?: 1 }"]) {
+      const union = (name) => A(`to: { kind: 'a'; ${name}?: string } | ${other} | { phone: string }`);
+      assert.match(breaksOf(union('note'), union('comment')), /may have a renamed property/u);
+    }
+  });
+
+  it('may lose an optional property, or gain one', () => {
+    assert.equal(breaksOf(contact('note?: string'), contact('')), '');
+    assert.equal(breaksOf(contact(''), contact('note?: string')), '');
+  });
+
+  it('may not gain a nested variant that old programs read as a smaller one', () => {
+    const order = (more) => A(`order: { pay: { card: string } ${more} | string } | { gift: string }`);
+    assert.match(breaksOf(order(''), order('| { card: string; cvc: string }')), /can arrive as a smaller member/u);
+  });
+
+  it('may gain a nested variant that its overlapping members share', () => {
+    const message = (more) =>
+      A(
+        'message: { date: number; entities?: Entity[] } | { date: 0; entities?: Entity[] }',
+        `export type Entity = { type: 'bold' } | { type: 'code' } ${more};`,
+      );
+    assert.equal(breaksOf(message(''), message("| { type: 'time'; at: number }")), '');
   });
 });
 
