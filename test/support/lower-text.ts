@@ -13,7 +13,7 @@ export function lowerText(files: Readonly<Record<string, string>>): {
   const diagnostics = new Diagnostics();
   const options = { inputs: ['/a.rpc.ts'], libraryModule: 'rpcnet', readFile: (path: string) => files[path.slice(1)] };
   const set = new FileSet(options, diagnostics);
-  const lowering = new TypeLowering(set, diagnostics);
+  const lowering = new TypeLowering({ files: set, computed: undefined, augmentationsOf: () => [] }, diagnostics);
   const file = set.load('/a.rpc.ts');
   if (file === undefined) throw new Error('The files of a test must have a.rpc.ts');
   const services = lowerServices(lowering, file);

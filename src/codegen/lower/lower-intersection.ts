@@ -11,6 +11,7 @@ import {
   withoutLimits,
 } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
+import { isPlaceholder, setField } from './losses.ts';
 import { bodyOfObjects, flattenMembers, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
@@ -167,6 +168,10 @@ function mergeObjects(
   });
   const fields = new Map<string, Field>(left.fields.map((field) => [field.name, field]));
   for (const field of right.fields) {
+    if (isPlaceholder(field) || isPlaceholder(fields.get(field.name))) {
+      setField(fields, field);
+      continue;
+    }
     const existingField = fields.get(field.name) ?? field;
     const type = intersect(lowering, [existingField.type, field.type], locationWithin(toPascalCase(field.name)));
     const isOptional = field.optional && existingField.optional;
@@ -176,6 +181,7 @@ function mergeObjects(
         type,
         optional: isOptional,
         allowsUndefined: isOptional && field.allowsUndefined,
+        loss: existingField.loss ?? field.loss,
       });
     else if (isOptional) fields.delete(field.name);
     else return field.name;

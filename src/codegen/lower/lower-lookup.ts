@@ -115,6 +115,8 @@ function propertyTypes(
   return objects?.map(({ fields, rest }) => {
     const field = fields.find((other) => other.name === name);
     if (field === undefined) return rest;
+    // The result is only the field's type, which has no place for a loss.
+    if (field.loss !== undefined) lowering.recordLoss(field.loss);
     return field.optional ? { kind: 'undefinable', inner: field.type } : field.type;
   });
 }

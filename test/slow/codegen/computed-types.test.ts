@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
+import { generate } from '../../../src/codegen.ts';
 import { KINDS, KINDS_MODEL } from '../../support/computed-kinds.ts';
+import { writeIn } from '../../support/generator-project.ts';
 import { deliver, modelProject } from '../../support/model-project.ts';
 
 const SAME = 'type Same<T> = [T] extends [unknown] ? T : never;';
@@ -58,11 +60,11 @@ describe('what a computed type cannot carry', () => {
       "src/model.ts:3: error: 'B.counts' cannot be sent: it is a record whose keys are not plain strings",
       "src/model.ts:4: error: 'C' has no values",
       "src/model.ts:5: error: 'D' cannot be sent: it is too large, or endless",
-      "src/model.ts:6: warning: 'E.meta' has the type '{}', so none of its content is sent",
+      "src/model.ts:6: error: 'E.meta' has the type '{}', so none of its content would be sent",
     ]);
   });
 
-  it('is a warning for each property that loses a limit, until that is declared again', async () => {
+  it('is an error for each property that loses a limit, until that is declared again', async () => {
     const problems = await modelProject().problems(`import type { int32 } from 'rpcnet'; ${SAME}
       interface Table { kept: int32; id: { of: int32 }; /* int32 */ plain: number;
         /** @maxLength 3 */ code: { of: string } }
@@ -74,10 +76,10 @@ describe('what a computed type cannot carry', () => {
       export type Renamed = { [K in 'kept' as Uppercase<K>]: Other[K] };
       export type Plain = Same<int32[]>;`);
     assert.deepEqual(
-      problems.map((line) => line.replace(/^.*warning: |, which.*/gu, '')),
+      problems.map((line) => line.replace(/^.*error: |, which.*/gu, '')),
       [
-        "'A.code' is not checked for '@maxLength'",
-        ...['A.id', 'B.id', 'Renamed.KEPT', 'Plain'].map((name) => `'${name}' is not checked for 'int32'`),
+        "'A.code' would not be checked for '@maxLength'",
+        ...['A.id', 'B.id', 'Renamed.KEPT', 'Plain'].map((name) => `'${name}' would not be checked for 'int32'`),
       ],
     );
   });
@@ -85,8 +87,7 @@ describe('what a computed type cannot carry', () => {
 
 describe('a limit', () => {
   it('is reported as lost beside a similar table, after destructuring, and where a mapped type replaces it', async () => {
-    const project = modelProject();
-    const problems = await project.problems(`import type { float32 } from 'rpcnet';
+    const problems = await modelProject().problems(`import type { float32 } from 'rpcnet';
       interface Score { value: float32; other: string } interface Tag { value: number } interface Tables { score: Score; tag: Tag }
       type Select<T> = { [K in keyof T & string]: T[K] };
       const list = (rows: Score[]) => rows.map(({ value }) => ({ value }));
@@ -94,9 +95,18 @@ describe('a limit', () => {
       export type B = ReturnType<typeof list>;
       export type C = { [K in keyof Score]: number };`);
     assert.deepEqual(
-      problems.map((line) => /warning: '(.*)' is not checked for 'float32'/u.exec(line)?.[1]),
+      problems.map((line) => /error: '(.*)' would not be checked for 'float32'/u.exec(line)?.[1]),
       ['A.value', 'B.value', 'C.value'],
     );
+  });
+
+  it('is left out of a response where a mapped type replaces it', async () => {
+    const project = modelProject();
+    const options = project.write(`import type { float32 } from 'rpcnet';
+      interface Score { value: float32 } export type C = { [K in keyof Score]: number };`);
+    writeIn(project.cwd, 'src/shop.rpc.ts', project.read('src/shop.rpc.ts').replace('value: C', ''));
+    const { diagnostics, warnings } = await generate(options);
+    assert.deepEqual([...diagnostics, ...warnings], []);
     assert.doesNotMatch(project.read('src/shop.rpc.lock.json'), /float32/u);
   });
 });

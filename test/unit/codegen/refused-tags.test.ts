@@ -47,24 +47,24 @@ refused(
     'use the same limits in both, or remove it from one with Omit',
   ],
 );
-for (const [declared, warnings] of [
+for (const [declared, errors] of [
   ['B { s: string }', ["property 's' loses the '@maxLength' of its base"]],
   ['B { /** @minLength 1 */ s: string }', ["property 's' loses the '@maxLength' of its base"]],
   ['B { /** @maxLength 9 */ s: string }', []],
   ["B { s: 'a' }", []],
   ["Omit<B, 's'> { s: string }", []],
 ] as const)
-  it(`extends ${declared} ${warnings.length > 0 ? 'warns' : 'does not warn'} of a lost limit`, () => {
+  it(`extends ${declared} ${errors.length > 0 ? 'is' : 'is not'} refused for a lost limit`, () => {
     const source = taking(
       'A',
       `interface B { /** @maxLength 3 */ s?: string }\nexport interface A extends ${declared}`,
     );
-    const { files, warnings: found } = generateFromText({ 'a.rpc.ts': source });
+    const { files, diagnostics } = generateFromText({ 'a.rpc.ts': source });
     assert.deepEqual(
-      found.map(({ message }) => message),
-      warnings,
+      diagnostics.map(({ message }) => message),
+      errors,
     );
-    assert.ok(files.length > 0);
+    assert.equal(files.length === 0, errors.length > 0);
   });
 refused('an empty pattern is refused', taking('{ /** @pattern */ a: string }'), [
   '2:59',
