@@ -48,26 +48,23 @@ class FileScanner {
   }
 
   augmentingFilesFrom(rootFiles: readonly string[], searchesPackages: boolean): readonly string[] {
-    const augmentingFiles: string[] = [];
+    const augmentingFiles = new Set<string>();
     const paths = new Set(rootFiles);
     for (const path of paths) {
       if (!TYPESCRIPT_FILE.test(path) || (!searchesPackages && path.includes('/node_modules/'))) continue;
-      const text = readSource(path);
-      if (/\bdeclare\s+module\s*['"]/u.test(text)) augmentingFiles.push(path);
-      for (const importedPath of this.#importsOf(path, text)) paths.add(importedPath);
+      for (const { groups = {} } of readSource(path).matchAll(SCANNED_SYNTAX)) {
+        if (groups.block !== undefined) augmentingFiles.add(path);
+        const importedPath = this.#importedPathOf(path, groups);
+        if (importedPath !== undefined) paths.add(importedPath);
+      }
     }
-    return augmentingFiles;
+    return [...augmentingFiles];
   }
 
-  #importsOf(path: string, text: string): readonly string[] {
-    return [...text.matchAll(IMPORT_OR_SKIPPED_TEXT)].flatMap(({ groups = {} }) => {
-      if (groups.path !== undefined) return toSlashes(resolve(dirname(path), groups.path));
-      const specifier = groups.specifier ?? groups.types;
-      return specifier === undefined ? [] : (this.#resolve(path, specifier) ?? []);
-    });
-  }
-
-  #resolve(path: string, specifier: string): string | undefined {
+  #importedPathOf(path: string, groups: Readonly<Record<string, string>>): string | undefined {
+    if (groups.path !== undefined) return toSlashes(resolve(dirname(path), groups.path));
+    const specifier = groups.specifier ?? groups.types;
+    if (specifier === undefined) return undefined;
     // Files with the same folder and extension resolve imports alike. Preparing the resolver for a
     // file is costly, so the first of them stands for all.
     const importer = findOrAdd(this.#importers, `${extname(path)} ${dirname(path)}`, () => path);
@@ -129,15 +126,17 @@ function readSource(path: string): string {
 const TYPESCRIPT_FILE = /\.[cm]?tsx?$/u;
 
 /**
- * Matches imports and `/// <reference>` directives. It also matches comments and strings, so that
- * the imports inside of those are skipped.
+ * Matches `/// <reference>` directives, imports and the start of `declare module` blocks. It also
+ * matches comments and strings, so that their content is skipped. A string ends with its line, or
+ * else a stray quote, as in a regular expression, could hide a block.
  */
-const IMPORT_OR_SKIPPED_TEXT = new RegExp(
+const SCANNED_SYNTAX = new RegExp(
   [
     /\/\/\/\s*<reference\s+(?:path=["'](?<path>[^"']+)|types=["'](?<types>[^"']+)).*/u,
     /\b(?:from|import|import\s*\(|require\s*\()\s*["'](?<specifier>[^"'\n]+)["']/u,
+    /\b(?<block>declare\s+module)\s*(?:'[^'\n]*'|"[^"\n]*")/u,
     /\/\*[\s\S]*?\*\/|\/\/.*/u,
-    /'[^'\n]*'|"[^"\n]*"|`[^`]*`/u,
+    /'[^'\n]*'|"[^"\n]*"|`[^`\n]*`/u,
   ]
     .map(({ source }) => source)
     .join('|'),

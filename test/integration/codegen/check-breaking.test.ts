@@ -23,7 +23,7 @@ describe('--check-breaking', () => {
     const folder = projectWith('id: string; price: string; note?: string');
     await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
     const lock = readFileSync(join(folder, 'defs/shop.rpc.lock.json'), 'utf8');
-    writeIn(folder, 'defs/item.ts', item('extra?: boolean; id: string; price: number'));
+    writeIn(folder, 'defs/item.ts', item('id: string; price: number'));
     const run = await rpcnetGen(folder, '-i', 'defs', '-o', 'out', '--check-breaking');
     assert.equal(run.status, 1);
     assert.equal(
@@ -31,12 +31,20 @@ describe('--check-breaking', () => {
       'breaking: ShopService.order, find: Item.price changed from string to number\n' +
         "if that is intended, add: --accept 'ShopService:Item.price'\n1 breaking change\n",
     );
-    assert.equal(
-      run.stdout,
-      'compatible: ShopService.order, find: Item.note was removed; its place stays reserved\n' +
-        'compatible: ShopService.order, find: Item.extra is a new optional field\n',
-    );
+    assert.equal(run.stdout, 'compatible: ShopService.order, find: Item.note was removed; its place stays reserved\n');
     assert.equal(readFileSync(join(folder, 'defs/shop.rpc.lock.json'), 'utf8'), lock);
+  });
+
+  test('fails for a removed and a new optional field, until the flag that it prints is passed', async () => {
+    const folder = projectWith('id: string; note?: string');
+    await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
+    writeIn(folder, 'defs/item.ts', item('id: string; extra?: boolean'));
+    const check = ['-i', 'defs', '--check-breaking'];
+    const run = await rpcnetGen(folder, ...check);
+    assert.equal(run.status, 1);
+    assert.match(run.stderr, /Item\.note may be renamed or moved to extra.*\n.*--accept 'ShopService:Item\.note'/u);
+    assert.equal(run.stdout, 'compatible: ShopService.order, find: Item.extra is a new optional field\n');
+    assert.equal((await rpcnetGen(folder, ...check, '--accept', 'ShopService:Item.note')).status, 0);
   });
 
   test('succeeds when nothing or only compatible things changed', async () => {
