@@ -89,7 +89,7 @@ function toFilePattern(pattern: string): string {
   return isFolder(pattern) || !/[.*?]/u.test(basename(pattern)) ? `${pattern}/**/*` : pattern;
 }
 
-/** Returns a test for an absolute pattern. One without wildcards also matches the paths below it. */
+/** Returns a test for an absolute pattern. One without wildcards also matches paths below it. */
 function createPathTest(pattern: string): (path: string) => boolean {
   if (!isGlob(pattern)) return (path) => `${path}/`.startsWith(`${pattern}/`);
   const glob = parseGlob(pattern);
