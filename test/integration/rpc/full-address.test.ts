@@ -20,7 +20,8 @@ describe('a name with several addresses', {
       let port = '0';
       for (const [index, server] of servers.entries())
         port = (await server.listen(`${IPS[index]}:${port}`)).split(':')[1] as string;
-      const connect = (): Promise<Client> => Client.connect(`pool.example:${port}`, { ca: ca.cert, transport });
+      const options = { ca: ca.cert, serverName: 'localhost', transport };
+      const connect = (): Promise<Client> => Client.connect(`pool.example:${port}`, options);
       await using _first = await connect();
       await using _second = await connect();
       assert.deepEqual(
