@@ -29,8 +29,10 @@ export async function* generateTokens(
     for (let sequence = firstSequence; sequence < firstSequence + tokenCount; sequence++) {
       await sleep(tokenIntervalMs, undefined, { signal });
       if (state.isFailed) throw new RpcError('UNAVAILABLE', `${label} simulates a failure`);
-      // A handler that returned here would make its stream look complete.
-      closing.throwIfAborted();
+      // A handler that returned here would make its stream look complete. The metadata lets the
+      // client tell a shutdown from a failure.
+      if (closing.aborted)
+        throw new RpcError('UNAVAILABLE', `${label} shuts down`, { metadata: { reason: 'shutdown' } });
       yield { kind: 'token', text: `token-${sequence}`, sequence };
     }
     yield { kind: 'done', prompt };
