@@ -44,9 +44,15 @@ describe('the metric of HTTP requests', () => {
       'GET http /run 400: 1',
       'GET http /run 500 500: 1',
       'GET http 404: 2',
-      'GET http /watch 200: 1',
+      'GET http /watch 200 500: 1',
       '_OTHER http /run 405: 1',
     ]);
+  });
+
+  it('counts a stream as failed only if its error has a status from 500 up', async () => {
+    const { send, counts } = await start();
+    for (const code of ['OK', 'NOT_FOUND', 'UNAVAILABLE']) await send(`/watch?code=${code}`);
+    assert.deepEqual(counts(), ['GET http /watch 200: 2', 'GET http /watch 200 503: 1']);
   });
 
   it('counts a client that leaves early once, without a status', async () => {
