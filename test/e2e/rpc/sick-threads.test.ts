@@ -193,6 +193,14 @@ describe('the threads of a worker process', () => {
     assert.ok((await worker.exit()).stderr.includes(`${flood}1\n2\n3\n"exit 0"\n`));
   });
 
+  it('await their beforeExit listeners at SIGTERM', async (t) => {
+    const { run, workers } = await startWorkers(t, 1);
+    const [worker] = workers;
+    await run('onBeforeExit onExit');
+    worker.process.kill('SIGTERM');
+    assert.deepEqual([await worker.nextMessage(), await worker.nextMessage()], ['exported', 'exit 0']);
+  });
+
   it('crash at random under 5,000 calls that are not idempotent: none runs twice, and none that had not begun fails', async (t) => {
     const { run, book } = await startWorkers(t, 2);
     const texts = Array.from({ length: 5_000 }, (_, index) => `call-${index}`);

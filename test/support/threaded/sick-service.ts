@@ -1,5 +1,6 @@
 /** A service whose calls crash or hang their thread on request. Each handler first writes its request into the file `book`. */
 import { appendFileSync, existsSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { batched } from '../../../src/rpc/server/batched.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
 import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
@@ -27,6 +28,7 @@ export function sickService(book: string): ServiceRegistration {
       if (step === 'print') for (const line of [1, 2, 3]) print(line);
       if (step === 'flood') for (let line = 0; line < 20_000; line++) process.stderr.write(`${line}\n`);
       if (step === 'onExit') process.on('exit', (code) => print(`exit ${code}`));
+      if (step === 'onBeforeExit') process.once('beforeExit', () => sleep(50).then(() => print('exported')));
       if (step === 'slowExit') process.on('exit', () => flushSlowly(book));
     }
     return request;
