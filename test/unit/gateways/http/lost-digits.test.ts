@@ -8,6 +8,7 @@ import { defineService, stream } from '../../../../src/index.ts';
 import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
 
 const version = z.coerce.string();
+const price = z4.number().transform(String);
 const listOf = (item: z.ZodTypeAny) => z.preprocess((items) => [items ?? []].flat(), z.array(item));
 
 describe('a query whose number a schema would turn into another text', () => {
@@ -57,6 +58,8 @@ describe('a query that loses no digits', () => {
     ['keeps a number', z.object({ lat: z.number(), version }), 'lat=1.10&version=1.1', { lat: 1.1, version: '1.1' }],
     ['keeps a list of numbers', z.object({ prices: listOf(z.number()) }), 'prices=9.90', { prices: [9.9] }],
     ['keeps a number beside its text', z.object({ a: z.array(z.unknown()) }), 'a=1.10&a="1.1"', { a: [1.1, '1.1'] }],
+    ['lets a described number become a text', z4.object({ price }), 'price=1.50', { price: '1.5' }],
+    ['lets described numbers become texts', z4.object({ a: z4.array(price).nullable() }), 'a=1.50', { a: ['1.5'] }],
     ['keeps a number for an asynchronous schema', v.objectAsync({ lat: v.number() }), 'lat=48.10', { lat: 48.1 }],
   ] as const)
     it(fact, async () => assert.deepEqual(await query(input, fields), expected));
