@@ -15,7 +15,8 @@ export interface Generation {
 
 /**
  * Answers prompts with numbered tokens, one at a time. A real worker would run a model here.
- * @throws RpcError `UNAVAILABLE` when the worker fails or shuts down: the client then goes on at another one.
+ * @throws RpcError `UNAVAILABLE` when the worker fails or shuts down. The client then continues at
+ * another worker.
  */
 export async function* generateTokens(
   prompts: AsyncIterable<PromptRequest>,

@@ -1,6 +1,7 @@
 // Makes a route's change to `request` fail if it could have no effect. For a method of
-// `defineService`, a route's callbacks see the output of the schema, but the call sends the schema's
-// input. So after `request.owner = tenant`, the handler would still get the client's `owner`.
+// `defineService`, a route's callbacks see the output of the schema, but the call sends the
+// schema's input. So after `request.owner = tenant`, the handler would still get the client's
+// `owner`.
 import { isRecord, setEntry } from '../../rpc/wire/values/containers.ts';
 
 type Container = Record<string, unknown> | unknown[];
