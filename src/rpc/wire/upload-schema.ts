@@ -6,8 +6,8 @@ import {
   createValidator,
   isAccepted,
   mapResult,
-  type Result,
   type StandardSchema,
+  type ValidationResult,
   type Validator,
   validatingRequestCodec,
 } from './standard-schema.ts';
@@ -42,7 +42,7 @@ export function uploadCodec(method: string, parameters: StandardSchema, item: St
   return validatingRequestCodec(method, validator, accepts);
 }
 
-function wrapUnder(key: string, result: Result<unknown>): Result<unknown> {
+function wrapUnder(key: string, result: ValidationResult): ValidationResult {
   if (result.issues === undefined) return { value: { [key]: result.value } };
   return { issues: Array.from(result.issues, ({ message, path }) => ({ message, path: [key, ...(path ?? [])] })) };
 }
