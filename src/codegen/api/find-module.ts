@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { dirname, isAbsolute, join, relative, resolve, sep } from 'node:path';
 import { ResolverFactory } from 'oxc-resolver';
-import { toSlashes } from './find-inputs.ts';
+import { isInside, toSlashes } from './find-inputs.ts';
 import { nearestFile, parseConfig, type Tsconfig, tsconfigFor, withConfigDir } from './tsconfig.ts';
 
 /**
@@ -225,9 +225,4 @@ function entriesOf(value: unknown): [string, unknown][] {
 
 function toStringList(value: unknown): readonly string[] {
   return [value].flat().filter((item) => typeof item === 'string');
-}
-
-function isInside(path: string, folder: string): boolean {
-  const relativePath = relative(folder, path);
-  return relativePath.split(sep)[0] !== '..' && !isAbsolute(relativePath);
 }

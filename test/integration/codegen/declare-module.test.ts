@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
+import { symlinkSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { checkBreaking, generate } from '../../../src/codegen.ts';
+import { generatorProject } from '../../support/generator-project.ts';
 import { deliver, modelProject } from '../../support/model-project.ts';
 
 const packageOf = (name, types) => ({
@@ -120,6 +123,14 @@ describe("a 'declare module' block", () => {
       { 'config/base.json': '{ "exclude": ["../e2e"] }', 'e2e/a.ts': BLOCK },
     ],
   ] as const;
+
+  it('is named by its path in a project behind a symbolic link', async () => {
+    const project = projectWith({ 'src/main.ts': "import 'roles';" });
+    const cwd = join(generatorProject({}), 'link');
+    symlinkSync(project.cwd, cwd, 'junction');
+    const { diagnostics } = await generate({ ...project.write(MODEL), cwd });
+    assert.equal(diagnostics[0].file, 'node_modules/roles/index.d.ts');
+  });
 
   for (const [title, tsconfig, files, blockFile] of CASES)
     it(title, async () => {
