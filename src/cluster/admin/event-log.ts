@@ -1,14 +1,15 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
+import { notServingOf } from '../pool/routing/worker.ts';
 import type { NodeState } from '../swim/node-info.ts';
 import { eventText, subjectOf } from './event-text.ts';
-import { type ModelServerStatus, modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
+import { modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
 
 /** What happened to the cluster, as one of its nodes saw it. */
 export interface LoggedEvent {
   /** When the event happened, in milliseconds since 1970. */
   readonly atMs: number;
-  readonly kind: ClusterEvent['kind'];
+  readonly kind: ClusterEvent['kind'] | 'workerNotReady' | 'workerReady';
   /** The event in a few words. */
   readonly text: string;
 }
@@ -16,8 +17,13 @@ export interface LoggedEvent {
 /** Keeps the latest membership events, so that an operator can see what has happened earlier. */
 export class EventLog {
   readonly #clock: Clock;
-  /** The model servers that are not ready or not responding, by node id. */
-  readonly #serverConditions = new Map<string, ModelServerStatus['condition']>();
+  /** The condition of each worker or model server that is not ready, by node id. */
+  readonly #conditions = new Map<string, string>();
+  /**
+   * The condition in which each worker joined, until it changes. A worker is not ready during its
+   * setup, and logging that for every start would push the other events out of the log.
+   */
+  readonly #conditionsAtJoin = new Map<string, string>();
   /** The address of the model server behind each live sidecar, by the sidecar's node id. */
   readonly #serverAddresses = new Map<string, string>();
   /**
@@ -44,9 +50,15 @@ export class EventLog {
       this.#joins.set(this.#events.at(-1) as LoggedEvent, event.node.nodeId);
     if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined)
       this.#renameJoinEvent(event.node);
-    if (event.kind === 'nodeReaped') this.#serverConditions.delete(event.node.nodeId);
-    else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
+    if (event.kind === 'nodeReaped') {
+      this.#conditions.delete(event.node.nodeId);
+      this.#conditionsAtJoin.delete(event.node.nodeId);
+    } else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted') {
+      this.#conditionsAtJoin.set(event.node.nodeId, workerConditionOf(event.node));
       this.#logConditionChange(event.node);
+    } else if (event.kind === 'nodeTagsUpdated') {
+      this.#logConditionChange(event.node);
+    }
   }
 
   /**
@@ -78,16 +90,27 @@ export class EventLog {
   }
 
   #logConditionChange(node: TaggedNode): void {
-    const { condition = 'ready', reason } = modelServerOf(node) ?? {};
-    if (condition === (this.#serverConditions.get(node.nodeId) ?? 'ready')) return;
-    if (condition === 'ready') this.#serverConditions.delete(node.nodeId);
-    else this.#serverConditions.set(node.nodeId, condition);
-    this.#addEvent('nodeTagsUpdated', `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
+    const modelServer = modelServerOf(node);
+    const { condition, reason } = modelServer ?? { condition: workerConditionOf(node) };
+    const isAsJoined = modelServer === undefined && condition === this.#conditionsAtJoin.get(node.nodeId);
+    if (isAsJoined && !this.#conditions.has(node.nodeId)) return;
+    this.#conditionsAtJoin.delete(node.nodeId);
+    if (condition === (this.#conditions.get(node.nodeId) ?? 'ready')) return;
+    if (condition === 'ready') this.#conditions.delete(node.nodeId);
+    else this.#conditions.set(node.nodeId, condition);
+    const kind = condition === 'ready' ? 'workerReady' : 'workerNotReady';
+    this.#addEvent(kind, `${subjectOf(node)} ${condition}${reason === undefined ? '' : `: ${reason}`}`);
   }
 
   #addEvent(kind: LoggedEvent['kind'], text: string): void {
     this.#events = [...this.#events.slice(1 - MAX_LOGGED_EVENTS), { atMs: this.#clock.wallNow(), kind, text }];
   }
+}
+
+function workerConditionOf({ tags }: TaggedNode): string {
+  const services = notServingOf(tags);
+  if (services.length === 0) return 'ready';
+  return services.includes('') ? 'not ready' : `not ready for ${services.join(', ')}`;
 }
 
 /** Kinds of events that are so frequent that they would push the others out of the log. */

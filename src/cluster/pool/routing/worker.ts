@@ -96,6 +96,12 @@ export function notServingTags(services: readonly string[]): Tags {
   return services.length === 0 ? {} : { notServing: services.includes('') ? '*' : services.toSorted().join() };
 }
 
+/** Reads the tag of {@link notServingTags}. */
+export function notServingOf({ notServing }: Tags): readonly string[] {
+  if (notServing === undefined) return [];
+  return notServing === '*' ? [''] : notServing.split(',');
+}
+
 /**
  * Returns false only if the worker announces services and this service is not among them. A worker
  * without any services is tried, because a program may register its first service after it has
