@@ -16,7 +16,7 @@ export function nodeDetails({ nodes, flows, isLarge }, nodeId, { select, notice 
   const node = nodes.find((each) => each.nodeId === nodeId);
   const labelsByNodeId = new Map(nodes.map((each) => [each.nodeId, each.label]));
   const nodeLink = (/** @type {string} */ other) =>
-    html`<button @click=${() => select(other)}>${labelsByNodeId.get(other) ?? other}</button>`;
+    html`<button value=${other} @click=${() => select(other)}>${labelsByNodeId.get(other) ?? other}</button>`;
   const label = node?.label ?? nodeId;
   const closeDetails = () => select('');
   const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && closeDetails();

@@ -7,7 +7,7 @@ import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { Relations } from './relations.js';
 import { maxCallsAtOneSide, routesOf } from './routes.js';
-import { servedText, staleNodes, stateOf, stateText } from './states.js';
+import { servedText, staleNodes, stateOf, stateText, workerProblemOf } from './states.js';
 
 /**
  * The diagram "Who calls whom". With up to 60 nodes, each node has its own box. In a larger
@@ -176,10 +176,21 @@ function clientsBox(flows, { callers, waitingCalls }) {
 
 /** @param {NodeOverview} node */
 function nodeBox(node) {
-  const state = stateOf(node);
   const servedLabel =
     node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
-  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${servedLabel}<p>${state === 'alive' || state === 'affected' ? nodeStatistics(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${servedLabel}<p>${statusLine(node)}</p>`;
+}
+
+/**
+ * A box is too narrow for the methods and reasons of a worker's problem. Its tooltip has them.
+ *
+ * @param {NodeOverview} node
+ */
+function statusLine(node) {
+  const state = stateOf(node);
+  if (state === 'alive' || state === 'affected') return nodeStatistics(node);
+  const shortText = state === 'sick' ? workerProblemOf(node) : stateText(node);
+  return html`<span class="why" title=${stateText(node)}>${shortText}</span>`;
 }
 
 /**

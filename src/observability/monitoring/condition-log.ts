@@ -1,32 +1,68 @@
 import type { Overview, OverviewEvent } from './overview.ts';
 
 /**
- * Adds an event to the overviews when callers begin or cease to avoid a worker. Only the callers
- * know that, so the events come from comparing overviews, and not from the membership log.
+ * Adds an event to the overviews when a condition begins or ends that the membership log cannot
+ * know, such as callers avoiding a worker. The events come from comparing overviews. The log
+ * outlasts a closed page, so that an event keeps its time when the page is opened again.
  */
-export class AvoidanceLog {
-  /** What each worker was avoided for in the previous overview, by node id. */
-  #avoidedByNode: ReadonlyMap<string, string> = new Map();
+export class ConditionLog {
+  /** The conditions that held in the previous overview, by subject. */
+  #conditions: ReadonlyMap<string, Condition> = new Map();
   #events: readonly OverviewEvent[] = [];
+  #hasGap = true;
+
+  /** Records that overviews were missed, so the changes in the next one have no known time. */
+  noteGap(): void {
+    this.#hasGap = true;
+  }
 
   addTo(overview: Overview): Overview {
-    const { nodes, atMs } = overview;
-    const avoidedByNode = new Map<string, string>();
-    const newEvents: OverviewEvent[] = [];
-    for (const { nodeId, label, state, avoidedBy, avoidedMethods } of nodes) {
-      if (state !== 'alive') continue;
-      const avoidedText = avoidedMethods.length > 0 ? `avoided for ${avoidedMethods.join(', ')}` : 'avoided';
-      const earlierText = this.#avoidedByNode.get(nodeId);
-      if (avoidedBy > 0) avoidedByNode.set(nodeId, avoidedText);
-      if (avoidedBy > 0 && avoidedText !== earlierText)
-        newEvents.push({ atMs, kind: 'workerAvoided', text: `${label} ${avoidedText}` });
-      if (avoidedBy === 0 && earlierText !== undefined)
-        newEvents.push({ atMs, kind: 'workerRestored', text: `${label} no longer ${earlierText}` });
+    const conditions = new Map<string, Condition>();
+    const time = { atMs: overview.atMs, ...(this.#hasGap && { isEarlier: true }) };
+    const events = [...this.#events];
+    for (const { subject, condition } of avoidanceOf(overview)) {
+      const previous = this.#conditions.get(subject);
+      if (condition === undefined) {
+        if (previous !== undefined) events.push({ ...previous.end, ...time });
+        continue;
+      }
+      if (condition.begin.text !== previous?.begin.text) events.push({ ...condition.begin, ...time });
+      conditions.set(subject, condition);
     }
-    this.#avoidedByNode = avoidedByNode;
-    this.#events = [...this.#events, ...newEvents].slice(-MAX_EVENTS);
+    this.#conditions = conditions;
+    this.#events = events.slice(-MAX_EVENTS);
+    this.#hasGap = false;
     return { ...overview, events: [...overview.events, ...this.#events].sort((a, b) => a.atMs - b.atMs) };
   }
+}
+
+/** What an overview says about one subject. The condition is undefined if the subject is well. */
+interface Observation {
+  readonly subject: string;
+  readonly condition: Condition | undefined;
+}
+
+/** The events that report the beginning and the end of a condition. */
+interface Condition {
+  readonly begin: Pick<OverviewEvent, 'kind' | 'text'>;
+  readonly end: Pick<OverviewEvent, 'kind' | 'text'>;
+}
+
+function avoidanceOf({ nodes }: Overview): readonly Observation[] {
+  return nodes
+    .filter(({ state }) => state === 'alive')
+    .map(({ nodeId, label, avoidedBy, avoidedMethods }): Observation => {
+      const subject = `node ${nodeId}`;
+      if (avoidedBy === 0) return { subject, condition: undefined };
+      const avoidedText = avoidedMethods.length > 0 ? `avoided for ${avoidedMethods.join(', ')}` : 'avoided';
+      return {
+        subject,
+        condition: {
+          begin: { kind: 'workerAvoided', text: `${label} ${avoidedText}` },
+          end: { kind: 'workerRestored', text: `${label} no longer ${avoidedText}` },
+        },
+      };
+    });
 }
 
 const MAX_EVENTS = 20;
