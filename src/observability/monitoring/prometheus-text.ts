@@ -1,6 +1,6 @@
 import type { Durations } from '../../rpc/meters/call-meter.ts';
-import type { MonitoredServer } from './metrics.ts';
-import { type Metric, type MetricValue, readMetrics } from './metrics.ts';
+import type { Metric, MetricValue } from './metric.ts';
+import { type MonitoredServer, readMetrics } from './metrics.ts';
 
 /** Returns all metrics in the text format of Prometheus. */
 export function prometheusText(server?: MonitoredServer): string {

@@ -1,0 +1,35 @@
+// Readers for the fields of the JSON that another node sends to an operator's tool.
+import { MAX_METHOD_NAME_BYTES } from '../../rpc/wire/frame.ts';
+import { jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
+
+export function readNumberFields<T extends string>(json: unknown, names: readonly T[]): Record<T, number> {
+  return Object.fromEntries(names.map((name) => [name, readNumberField(json, name)])) as Record<T, number>;
+}
+
+/** Reads a numeric property, or returns NaN if the property is missing. */
+export function readNumberField(json: unknown, name: string): number {
+  const value = jsonProperty(json, name) ?? Number.NaN;
+  if (typeof value !== 'number') throw new TypeError(`expected ${name} to be a number`);
+  return value;
+}
+
+export function expectNumbersIn(json: unknown, names: readonly string[]): void {
+  for (const name of names) readNumberField(json, name);
+}
+
+/**
+ * Reads a name, and limits its length. Names are printed in many lines, and become keys of maps,
+ * where very long strings would have colliding hashes.
+ */
+export function readNameField(json: unknown, name: string): string {
+  const nameText = jsonText(json, name);
+  if (nameText.length > MAX_METHOD_NAME_BYTES)
+    throw new TypeError(`expected ${name} to have at most ${MAX_METHOD_NAME_BYTES} characters`);
+  return nameText;
+}
+
+export function expectAtMost(json: unknown, name: string, most: number): void {
+  const list = jsonProperty(json, name);
+  if (Array.isArray(list) && list.length > most)
+    throw new TypeError(`expected at most ${most} ${name}, got ${list.length}`);
+}
