@@ -36,6 +36,15 @@ describe('the dashboard', () => {
     );
   });
 
+  it('covers five minutes with each share and percentile, and says so', () => {
+    for (const { title, fieldConfig, targets } of panels)
+      for (const { expr } of targets) {
+        if (fieldConfig.defaults.unit !== 'percentunit' && !expr.includes('histogram_quantile')) continue;
+        assert.doesNotMatch(expr, /\$__rate_interval/, title);
+        assert.match(title, /5 minutes/);
+      }
+  });
+
   it('has a check that fails for a plain rate', needs('promtool'), () => {
     const scene = { counter: 'some_total', values: '_x10 60x5', scrapes: '0x15' };
     assert.throws(() => expectShown('rate(some_total[2m])', scene, true));

@@ -43,6 +43,11 @@ export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
   };
 }
 
+/** Whether these are the tags of a model server, or of its sidecar, while the server is silent. */
+export function isSilentModelServer(tags: Tags): boolean {
+  return tags[NOT_RESPONDING_TAG] !== undefined;
+}
+
 /**
  * Returns the name under which operators see a node. A sidecar is shown as the address of its model
  * server, followed by its node id if the user has chosen one.

@@ -1,4 +1,5 @@
-// Readers for the fields of the JSON that another node sends to an operator's tool.
+// Readers for the fields of the JSON in which a node or a caller reports its statistics.
+import { MAX_AVOIDED_METHODS } from '../../rpc/meters/outside-demand.ts';
 import { MAX_METHOD_NAME_BYTES } from '../../rpc/wire/frame.ts';
 import { jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
 
@@ -26,6 +27,21 @@ export function readNameField(json: unknown, name: string): string {
   if (nameText.length > MAX_METHOD_NAME_BYTES)
     throw new TypeError(`expected ${name} to have at most ${MAX_METHOD_NAME_BYTES} characters`);
   return nameText;
+}
+
+/**
+ * Whether the name of a service or method may be reported. Names become labels of metrics, and are
+ * printed to operators' terminals, so they must have no control characters.
+ */
+export function isReportableName(name: string): boolean {
+  return Buffer.byteLength(name) <= MAX_METHOD_NAME_BYTES && !/[\p{Cc}\p{Cs}]/u.test(name);
+}
+
+/** Reads the methods for which a peer has ejected each worker, and drops what exceeds the limits. */
+export function readAvoidedMethods(json: unknown, avoidedCount: number): string[][] {
+  const firstItems = (list: unknown, count: number): unknown[] => (Array.isArray(list) ? list.slice(0, count) : []);
+  const isName = (name: unknown): name is string => typeof name === 'string' && name !== '' && isReportableName(name);
+  return firstItems(json, avoidedCount).map((names) => firstItems(names, MAX_AVOIDED_METHODS).filter(isName));
 }
 
 export function expectAtMost(json: unknown, name: string, most: number): void {

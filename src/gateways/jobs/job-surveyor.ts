@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import type { JobSurvey } from '../../rpc/meters/job-meters.ts';
 import { type JobQueueStats, MAX_OUTAGE_LENGTH } from '../../rpc/meters/job-stats.ts';
+import { serviceOf } from '../../rpc/reflection.ts';
 import type { JobSettings } from './job-options.ts';
 import type { JobRedis } from './job-redis.ts';
 import type { JobStore, QueueSurvey, TenantSums } from './job-store.ts';
@@ -44,7 +45,7 @@ export class JobSurveyor {
     const { method, host } = this.#settings;
     const latest = this.#latest;
     const isFresh = latest !== undefined && host.runtime.clock.now() - latest.askedAt <= FRESH_MS;
-    return { method: method.name, ...this.#health, ...(isFresh && latest.stats) };
+    return { service: serviceOf(method.name), method: method.name, ...this.#health, ...(isFresh && latest.stats) };
   };
 
   /** Counts ticks instead of reading the clock, so that a blocked event loop is not an outage. */

@@ -1,4 +1,3 @@
-import { serviceOf } from '../reflection.ts';
 import { entryOf } from './call-meter.ts';
 import { emptyJobCounts, type JobCounts, type JobStats } from './job-stats.ts';
 import { type Demand, emptyDemand } from './outside-demand.ts';
@@ -7,22 +6,22 @@ import { type Demand, emptyDemand } from './outside-demand.ts';
 export class JobMeters {
   /** One function for each open `Jobs`. They are called only when statistics are read. */
   readonly surveys: Set<() => JobSurvey> = new Set();
-  readonly #countsByMethod = new Map<string, JobCounts>();
+  readonly #countsByMethod = new Map<string, { readonly service: string; readonly counts: JobCounts }>();
 
   /** Returns the counters of a method. They outlast its `Jobs`, so that they never fall. */
-  countsOf(method: string): JobCounts {
-    return entryOf(this.#countsByMethod, method, emptyJobCounts);
+  countsOf(service: string, method: string): JobCounts {
+    return entryOf(this.#countsByMethod, method, () => ({ service, counts: emptyJobCounts() })).counts;
   }
 
   /** Returns rows for `addDemand`, of which several can have the same service. */
   demand(): readonly Demand[] {
     const rows: Demand[] = [];
-    for (const [method, counts] of this.#countsByMethod)
-      rows.push({ ...emptyDemand(serviceOf(method)), jobs: [{ method, status: 'closed', counts: { ...counts } }] });
+    for (const [method, { service, counts }] of this.#countsByMethod)
+      rows.push({ ...emptyDemand(service), jobs: [{ method, status: 'closed', counts: { ...counts } }] });
     for (const readSurvey of this.surveys) {
-      const { demand, ...stats } = readSurvey();
+      const { service, demand, ...stats } = readSurvey();
       const jobs = [{ ...stats, counts: emptyJobCounts() }];
-      rows.push({ ...emptyDemand(serviceOf(stats.method)), ...(demand ?? { hasUnknownJobs: true }), jobs });
+      rows.push({ ...emptyDemand(service), ...(demand ?? { hasUnknownJobs: true }), jobs });
     }
     return rows;
   }
@@ -30,6 +29,7 @@ export class JobMeters {
 
 /** What one `Jobs` currently knows of its queue. */
 export interface JobSurvey extends Omit<JobStats, 'counts'> {
+  readonly service: string;
   /** The jobs that this process adds to the service's demand. Absent while they are unknown. */
   readonly demand?: Pick<Demand, 'waiting' | 'longestWaitMs'>;
 }

@@ -13,6 +13,7 @@ import './retry.test.ts';
 import './follow.test.ts';
 import './redis-settings.test.ts';
 import './redis-limits.test.ts';
+import './metrics.test.ts';
 import './stored-format.test.ts';
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

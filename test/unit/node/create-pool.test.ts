@@ -243,7 +243,7 @@ describe('an expelled node', () => {
 });
 
 describe('the demand of outside callers', () => {
-  it('is in the metrics and on the page, until their reports lapse', async () => {
+  it('is in the metrics and on the page, and unknown once all their reports have lapsed', async () => {
     const { cluster, network, seed } = await setUp();
     const demand = () => /^rpcnet_service_demand\{.*Work.* (\d+)$/m.exec(metricsText(seed.server))?.[1];
     for (const { client } of [cluster.caller(), cluster.caller()])
@@ -263,7 +263,13 @@ describe('the demand of outside callers', () => {
     );
     network.partition(['web'], ['seed']);
     await network.advance(6_000);
-    assert.equal(demand(), '0');
+    assert.equal(demand(), undefined);
+    cluster
+      .caller({ runtime: network.host('other') })
+      .client.run(0)
+      .catch(ignore);
+    await network.advance(1_500);
+    assert.equal(demand(), '1');
   });
 });
 

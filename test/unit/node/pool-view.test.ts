@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
-import { poolViewMethod, toReport, type ViewedNode } from '../../../src/cluster/outside/view-protocol.ts';
+import { toReport } from '../../../src/cluster/outside/demand-report.ts';
+import { poolViewMethod, type ViewedNode } from '../../../src/cluster/outside/view-protocol.ts';
 import { ViewSnapshot } from '../../../src/cluster/outside/view-snapshot.ts';
 import { Client, Server } from '../../../src/index.ts';
+import { emptyJobCounts, JOB_QUEUE_FIELDS, numbersOf } from '../../../src/rpc/meters/job-stats.ts';
 import { OutsideDemand } from '../../../src/rpc/meters/outside-demand.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeClock } from '../../../src/testing.ts';
@@ -187,6 +189,32 @@ describe('reported demand', () => {
     const report = toReport([...rows, { ...row, name: '\n' }, { ...row, waiting: 1e9 }]);
     assert.deepEqual(poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, report))), report);
     assert.equal(report[0]?.name, 'Work');
+  });
+
+  it('names avoided methods in any script, and jobs, as far as they fit', () => {
+    const methods = Array.from({ length: 200 }, (_, i) => `Work.${'検'.repeat(80)}${i}`);
+    const queue = numbersOf(JOB_QUEUE_FIELDS, () => 1);
+    const jobs = methods.map((method) => ({ method, status: 'up', counts: emptyJobCounts(), queue }));
+    const avoided = Array.from({ length: 32 }, (_, i) => `w${i}`);
+    const avoidedMethods = avoided.map(() => methods.slice(0, 4));
+    const report = toReport([{ ...row, avoided, avoidedMethods, jobs }]);
+    const [received] = poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, report)));
+    assert.deepEqual([received], report);
+    assert.deepEqual(received.avoidedMethods[0], methods.slice(0, 4));
+    assert.deepEqual(received.jobs.slice(0, 50), jobs.slice(0, 50));
+  });
+
+  it('makes the jobs of a silent caller unknown, and keeps their counts after it has gone', () => {
+    const clock = new FakeClock();
+    const demand = new OutsideDemand(clock);
+    const stats = { method: 'Work.run', counts: { ...emptyJobCounts(), failed: 2 } };
+    demand.add(clock);
+    demand.report(clock, [{ ...row, jobs: [{ ...stats, status: 'up', queue: numbersOf(JOB_QUEUE_FIELDS, () => 1) }] }]);
+    clock.advance(6_000);
+    const idle = { ...row, waiting: 0 };
+    assert.deepEqual(demand.totals(), [{ ...idle, hasUnknownJobs: true, jobs: [{ ...stats, status: 'unknown' }] }]);
+    demand.delete(clock);
+    assert.deepEqual(demand.totals(), [{ ...idle, jobs: [{ ...stats, status: 'closed' }] }]);
   });
 
   it('keeps a row with calls before idle and lapsed ones', () => {

@@ -9,6 +9,7 @@ import { Server } from '../../../../src/node/server.ts';
 import { METRICS } from '../../../../src/observability/monitoring/metrics.ts';
 import { prometheusName } from '../../../../src/observability/monitoring/prometheus-text.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
+import { JOB_QUEUE_FIELDS, numbersOf } from '../../../../src/rpc/meters/job-stats.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { modelAndCertificateMetrics } from '../../../support/model-metrics.ts';
 import { StreamingPool } from '../../../support/streaming-pool.ts';
@@ -57,6 +58,26 @@ describe('the metrics of a node', () => {
       unknownMethod: 1,
     });
     assert.deepEqual(countsOf('rpcnet_client_further_attempts_total\\{rpc_service="W",'), zeros(Object.keys(REASONS)));
+  });
+
+  it('omit the slots of a model server that does not respond', async () => {
+    const network = new TestCluster();
+    const slots = () => [{ name: 'model:m', used: 1, capacity: 4 }];
+    const gateway = await network.node('gateway');
+    gateway.server.serviceMeters.directServers.set('a', { tags: {}, slots });
+    gateway.server.serviceMeters.directServers.set('b', { tags: { notResponding: '' }, slots });
+    assert.match(metricsText(gateway.server), /^rpcnet_service_capacity\{rpc_service="model:m"\} 4$/m);
+    const sidecar = await network.node('sidecar', { tags: { notResponding: '' } });
+    sidecar.server.serviceMeters.slots.add(slots);
+    assert.doesNotMatch(metricsText(sidecar.server), /^rpcnet_service_(capacity|used_slots)/m);
+  });
+
+  it('omit the state of the cluster after the node has closed, and keep its counters', async () => {
+    const network = new TestCluster();
+    const { server } = await network.node('a');
+    await network.run(server.close());
+    assert.doesNotMatch(metricsText(server), /^rpcnet_cluster_(nodes|quorum)/m);
+    assert.match(metricsText(server), /^rpcnet_cluster_probes_total/m);
   });
 
   it('say how long its certificate lasts', async () => {
@@ -136,6 +157,8 @@ async function textOfBusyNode(): Promise<string> {
   await network.worker('w0', ['director:1000']);
   await network.advance(1_000);
   const stop = node.server.runtime.meter.turnOn();
+  const queue = numbersOf(JOB_QUEUE_FIELDS, () => 1);
+  node.server.serviceMeters.jobs.surveys.add(() => ({ service: 'Own', method: 'Own.job', status: 'up', queue }));
   node.server.registerRaw('Own.fail', () => Promise.reject(new Error('on purpose')));
   const workers = new ClusterClient(new WorkerRegistry(node.cluster));
   await network.run(workers.callWorker('W.slow', Buffer.from('30'), 'role=worker'));
