@@ -9,7 +9,6 @@ import { Server } from '../../../../src/node/server.ts';
 import { METRICS } from '../../../../src/observability/monitoring/metrics.ts';
 import { prometheusName } from '../../../../src/observability/monitoring/prometheus-text.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { JOB_QUEUE_FIELDS, numbersOf } from '../../../../src/rpc/meters/job-stats.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { modelAndCertificateMetrics } from '../../../support/model-metrics.ts';
 import { StreamingPool } from '../../../support/streaming-pool.ts';
@@ -157,8 +156,6 @@ async function textOfBusyNode(): Promise<string> {
   await network.worker('w0', ['director:1000']);
   await network.advance(1_000);
   const stop = node.server.runtime.meter.turnOn();
-  const queue = numbersOf(JOB_QUEUE_FIELDS, () => 1);
-  node.server.serviceMeters.jobs.surveys.add(() => ({ service: 'Own', method: 'Own.job', status: 'up', queue }));
   node.server.registerRaw('Own.fail', () => Promise.reject(new Error('on purpose')));
   const workers = new ClusterClient(new WorkerRegistry(node.cluster));
   await network.run(workers.callWorker('W.slow', Buffer.from('30'), 'role=worker'));
