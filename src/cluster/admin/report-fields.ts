@@ -37,7 +37,7 @@ export function isReportableName(name: string): boolean {
   return Buffer.byteLength(name) <= MAX_METHOD_NAME_BYTES && !/[\p{Cc}\p{Cs}]/u.test(name);
 }
 
-/** Reads the methods for which a peer has ejected each worker, and drops what exceeds the limits. */
+/** Reads the methods for which a peer has ejected each worker, within the limits. */
 export function readAvoidedMethods(json: unknown, avoidedCount: number): string[][] {
   const firstItems = (list: unknown, count: number): unknown[] => (Array.isArray(list) ? list.slice(0, count) : []);
   const isName = (name: unknown): name is string => typeof name === 'string' && name !== '' && isReportableName(name);

@@ -148,5 +148,5 @@ function toQueueStats(survey: QueueSurvey, { held, running }: TenantSums): JobQu
 const NEW_SCAN: TenantSums = { cursor: '0', held: 0, running: 0 };
 const TICK_MS = 500;
 const MAX_PENDING_TICKS = 4;
-/** As long as the lease of `job-script.lua`, after which another process may report the same jobs. */
+/** As long as the lease of `job-script.lua`, after which another process may report the jobs. */
 const FRESH_MS = 2_000;
