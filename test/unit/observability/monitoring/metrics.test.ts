@@ -59,6 +59,26 @@ describe('the metrics of a node', () => {
     assert.deepEqual(countsOf('rpcnet_client_further_attempts_total\\{rpc_service="W",'), zeros(Object.keys(REASONS)));
   });
 
+  it('omit the slots of a model server that does not respond', async () => {
+    const network = new TestCluster();
+    const slots = () => [{ name: 'model:m', used: 1, capacity: 4 }];
+    const gateway = await network.node('gateway');
+    gateway.server.serviceMeters.directServers.set('a', { tags: {}, slots });
+    gateway.server.serviceMeters.directServers.set('b', { tags: { notResponding: '' }, slots });
+    assert.match(metricsText(gateway.server), /^rpcnet_service_capacity\{rpc_service="model:m"\} 4$/m);
+    const sidecar = await network.node('sidecar', { tags: { notResponding: '' } });
+    sidecar.server.serviceMeters.slots.add(slots);
+    assert.doesNotMatch(metricsText(sidecar.server), /^rpcnet_service_(capacity|used_slots)/m);
+  });
+
+  it('omit the state of the cluster after the node has closed, and keep its counters', async () => {
+    const network = new TestCluster();
+    const { server } = await network.node('a');
+    await network.run(server.close());
+    assert.doesNotMatch(metricsText(server), /^rpcnet_cluster_(nodes|quorum)/m);
+    assert.match(metricsText(server), /^rpcnet_cluster_probes_total/m);
+  });
+
   it('say how long its certificate lasts', async () => {
     const text = await modelAndCertificateMetrics();
     const days = [...text.matchAll(/^rpcnet_certificate_\w+ (.+)$/gm)].map(([, seconds]) =>
