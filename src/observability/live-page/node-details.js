@@ -1,4 +1,5 @@
-/** @import { Flow, NodeOverview, Overview } from '../monitoring/overview.ts' */
+/** @import { Flow } from '../monitoring/call-flows.ts' */
+/** @import { NodeOverview, Overview } from '../monitoring/overview.ts' */
 import { agoText, bytesText, callsText, durationText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
 import { isSidecar, servedText, stateOf, stateText } from './states.js';

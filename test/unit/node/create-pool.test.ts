@@ -7,7 +7,8 @@ import { type Interceptor, RpcError, Server } from '../../../src/index.ts';
 import { createPool } from '../../../src/node/create-pool.ts';
 import type { ClusterNode } from '../../../src/node/join-cluster.ts';
 import { metricsText } from '../../../src/node/metrics-text.ts';
-import { activityBetween, overviewOf } from '../../../src/observability/monitoring/overview.ts';
+import { activityBetween } from '../../../src/observability/monitoring/node-activity.ts';
+import { overviewOf } from '../../../src/observability/monitoring/overview.ts';
 import { OutsideCluster, work } from '../../support/outside-cluster.ts';
 
 async function setUp(...names: string[]) {

@@ -6,7 +6,8 @@ import { reportOf } from '../../../src/cluster/admin/admin-report.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { Client, defineService, RpcError, stream } from '../../../src/index.ts';
 import { metricsText } from '../../../src/node/metrics-text.ts';
-import { activityBetween, overviewOf } from '../../../src/observability/monitoring/overview.ts';
+import { activityBetween } from '../../../src/observability/monitoring/node-activity.ts';
+import { overviewOf } from '../../../src/observability/monitoring/overview.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const render = defineService('Render', {

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { activityBetween, overviewOf } from '../../../../src/observability/monitoring/overview.ts';
+import { activityBetween } from '../../../../src/observability/monitoring/node-activity.ts';
+import { overviewOf } from '../../../../src/observability/monitoring/overview.ts';
 import { readAvoidedFor } from '../../../../src/rpc/meters/outside-demand.ts';
 import { OutsideCluster, work } from '../../../support/outside-cluster.ts';
 
