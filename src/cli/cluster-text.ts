@@ -30,17 +30,17 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
  */
 export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])[] {
   const sortedRates = [...rates].sort(
-    (a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond,
+    (a, b) => a.method.localeCompare(b.method, 'en') || (b.callsPerSecond ?? 0) - (a.callsPerSecond ?? 0),
   );
   const rows = sortedRates.map(
     ({ method, nodeId, callsPerSecond, failedShare, p50Ms, p99Ms, inFlight }): readonly Cell[] => {
       return [
         method,
         nodeId,
-        callsPerSecond.toFixed(1),
+        callsPerSecond?.toFixed(1) ?? '?',
         failedShareCell(failedShare),
-        callsPerSecond === 0 ? '-' : formatMs(p50Ms),
-        callsPerSecond === 0 ? '-' : formatMs(p99Ms),
+        p50Ms === undefined ? '-' : formatMs(p50Ms),
+        p99Ms === undefined ? '-' : formatMs(p99Ms),
         String(inFlight),
       ];
     },
@@ -48,13 +48,18 @@ export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])
   return [['METHOD', 'NODE', 'CALLS/S', 'FAILED', 'P50', 'P99', 'IN FLIGHT'], ...rows];
 }
 
-/** Returns the table of services for `rpcnet cluster stat`, starting with the header. */
-export function serviceRows(services: readonly ServiceRate[]): readonly (readonly Cell[])[] {
+/**
+ * Returns the table of services for `rpcnet cluster stat`, starting with the header. `isPartial`
+ * says that the figures of some node are missing from the sums.
+ */
+export function serviceRows(services: readonly ServiceRate[], isPartial = false): readonly (readonly Cell[])[] {
   const warnIf = (condition: boolean, text: string): Cell => (condition ? { text, style: 'warning' } : text);
   const hasModels = services.some(({ name }) => isModelRow(name));
   const rows = services.map((service): readonly Cell[] => {
     const { usedSlots, capacity, stuckHandlers, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
-    const slotsText = capacity === undefined ? String(usedSlots) : `${usedSlots} of ${capacity}`;
+    const usedText = sumText(usedSlots, service.unreportedWorkers !== undefined);
+    const slotsText = capacity === undefined ? usedText : `${usedText} of ${capacity}`;
+    const longestWaitText = sumText(service.longestWaitMs, isPartial, formatMs);
     return [
       service.name || '(no name)',
       service.refusingWorkers
@@ -63,10 +68,10 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
       stuckHandlers
         ? warnIf(true, `${slotsText}, ${stuckHandlers} stuck`)
         : warnIf(usedSlots >= (capacity ?? Number.POSITIVE_INFINITY), slotsText),
-      warnIf(waitingCalls > 0, String(waitingCalls)),
-      waitingCalls === 0 ? '-' : warnIf(true, formatMs(service.longestWaitMs)),
+      warnIf(waitingCalls > 0, sumText(waitingCalls, isPartial)),
+      waitingCalls === 0 && !isPartial ? '-' : warnIf(waitingCalls > 0, longestWaitText),
       ...[firstItemP50Ms, firstItemP99Ms].map((ms) => (ms === undefined ? '-' : formatMs(ms))),
-      service.itemsPerSecond.toFixed(1),
+      sumText(service.itemsPerSecond, isPartial, (rate) => rate.toFixed(1)),
       ...(hasModels ? [service.failedShare, service.failedRequestShare].map(failedShareCell) : []),
     ];
   });
@@ -75,6 +80,12 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
     ['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failureHeadings],
     ...rows,
   ];
+}
+
+/** A sum that lacks some nodes is only a lower bound, and says nothing if it is 0. */
+function sumText(sum: number, isPartial: boolean, format: (value: number) => string = String): string {
+  if (!isPartial) return format(sum);
+  return sum === 0 ? '?' : `>= ${format(sum)}`;
 }
 
 function failedShareCell(share: number | undefined): Cell {

@@ -47,7 +47,7 @@ export function tableLines(
     cellTexts.reduce((widest, row) => Math.max(widest, Math.min(MAX_COLUMN_WIDTH, row[column]?.length ?? 0)), 0),
   );
   const isNumeric = head.map((_, column) =>
-    cellTexts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
+    cellTexts.slice(1).every((row) => /^(?:(?:(?:>= )?[\d.,]*|\?)(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
   );
   return cellTexts.map((row, index) =>
     row

@@ -22,7 +22,12 @@ import { eventText, tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import { isActive, type Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
-import { type CallRate, outgoingRatesBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
+import {
+  baselineFor,
+  type CallRate,
+  outgoingRatesBetween,
+  ratesBetween,
+} from '../../observability/monitoring/call-rates.ts';
 import { withGatewayFailures, withoutReplacedSidecars } from '../../observability/monitoring/model-servers.ts';
 import {
   ejectedMethods,
@@ -181,9 +186,9 @@ interface StatFlags extends ClusterFlags {
 
 function statCommand(): Command {
   const jsonShapeHelp =
-    '{"services":[{"name","workers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
+    '{"services":[{"name","workers","unreportedWorkers","usedSlots","capacity","waitingCalls","longestWaitMs","firstItemP50Ms","firstItemP99Ms","itemsPerSecond",' +
     '"failedShare","failedRequestShare","callerFaults":{"perSecond","share"}}],"methods":[{"method","nodeId","callsPerSecond","failedShare","p50Ms","p99Ms","inFlight"}],' +
-    '"avoided":[{"nodeId","by","reasons","methods"}],"missing":[{"nodeId","state"}]}';
+    '"avoided":[{"nodeId","by","reasons","methods"}],"missing":[{"nodeId","state"}],"isPartial"}';
   return operatorCommand<StatFlags>('stat', { json: jsonShapeHelp }, async ({ client, options, flags }) => {
     let previousSample = await sampleCluster(client, options, flags.node);
     do {
@@ -211,7 +216,8 @@ const STAT_HELP = `
 SLOTS are the running calls, of the capacity of the workers that are serving. If
 some nodes have a capacity for a service, only those count as its workers. A
 worker that is too busy to respond is shown with the capacity in its tags and
-the calls that others have sent it.
+the calls that others have sent it. While the figures of a node are missing, a
+sum is shown as a lower bound, such as >= 4, or as ? if nothing is known.
 
 The last lines name the services whose calls fail for their callers, the nodes
 that have failed or do not answer, and the workers that callers avoid, whose free
@@ -239,6 +245,8 @@ interface ClusterStatistics {
   readonly avoided: readonly AvoidedWorker[];
   /** The nodes that sent no report, although they have not left. */
   readonly missing: readonly Pick<NodeStatus, 'nodeId' | 'state'>[];
+  /** Whether an active node lacks one of its two reports, so that sums are lower bounds. */
+  readonly isPartial: boolean;
 }
 
 /**
@@ -267,7 +275,10 @@ async function sampleCluster(client: Client, options: CallOptions, only: string 
  */
 function statisticsBetween(before: ClusterSample, { nodes, reports }: ClusterSample, wanted = ''): ClusterStatistics {
   const earlierReports = new Map(before.reports.map((report) => [report.nodeId, report]));
-  const reportPairs = reports.map((report) => [earlierReports.get(report.nodeId) ?? report, report] as const);
+  const reportPairs = reports.map(
+    (report) => [baselineFor(report, earlierReports.get(report.nodeId)), report] as const,
+  );
+  const measuredNodeIds = new Set(reportPairs.flatMap(([first, last]) => (first === last ? [] : [last.nodeId])));
   const reported = new Map(reportPairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
   const outgoingCalls = reports.flatMap((report) => report.made);
   const addGatewayFailures = withGatewayFailures(
@@ -292,6 +303,7 @@ function statisticsBetween(before: ClusterSample, { nodes, reports }: ClusterSam
     missing: withoutReplacedSidecars(nodes)
       .filter(({ nodeId, state }) => state !== 'left' && !reported.has(nodeId))
       .map(({ nodeId, state }) => ({ nodeId, state })),
+    isPartial: nodes.some(({ nodeId, state }) => isActive(state) && !measuredNodeIds.has(nodeId)),
   };
 }
 
@@ -313,7 +325,7 @@ function avoidedWorkers(servicesByNode: Parameters<typeof ejectedWorkers>[0]): A
   }));
 }
 
-function statText({ services, methods, avoided, missing }: ClusterStatistics): string {
+function statText({ services, methods, avoided, missing, isPartial }: ClusterStatistics): string {
   const hasCalls = services.some(({ waitingCalls, callerFaults }) => waitingCalls > 0 || callerFaults);
   const problems = [
     ...services.flatMap(({ name, callerFaults: faults }) =>
@@ -323,9 +335,11 @@ function statText({ services, methods, avoided, missing }: ClusterStatistics): s
     ),
     ...missing.map(({ nodeId, state }) => `${nodeId} ${state === 'failed' ? 'has failed' : 'does not answer'}`),
   ];
-  const noCallsText = `${hasCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
+  const noCallsText = `${hasCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s${isPartial ? ' at the nodes that reported' : ''}`;
   return [
-    ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
+    ...(services.length === 0
+      ? []
+      : [...tableLines(serviceRows(withoutRelayRow(services), isPartial), paintForOutput), '']),
     ...(methods.length === 0 ? [noCallsText] : tableLines(rateRows(methods), paintForOutput)),
     ...(problems.length + avoided.length === 0 ? [] : ['']),
     ...problems.map((problem) => paintForOutput(lineText(problem), 'bad')),

@@ -1,12 +1,43 @@
-/** @import { Rate } from '../monitoring/call-rates.ts' */
-import { agoText, countText, msText, shareText, waitingText } from './figures.js';
+/** @import { Overview } from '../monitoring/overview.ts' */
+import { agoText, countText, msText, periodText, shareText, sumText, UNKNOWN, waitingText } from './figures.js';
 import { html, nothing, svg } from './lit-html.js';
 
 /**
  * One data point of the charts: the rate of the calls that enter the cluster at one moment.
  *
- * @typedef {Rate & { faultShare: number, atMs: number, waitingCalls: number }} Moment
+ * @typedef {Overview['total'] & Pick<Overview, 'atMs' | 'waitingCalls' | 'isPartial'>} Moment
  */
+
+/**
+ * @param {Overview} overview
+ * @returns {Moment}
+ */
+export function momentOf({ total, atMs, waitingCalls, isPartial }) {
+  const { callsPerSecond, ...others } = total;
+  // The nodes whose figures are missing may have calls, although the others have none.
+  const isUnknown = isPartial && callsPerSecond === 0;
+  return { ...(isUnknown ? others : total), atMs, waitingCalls, isPartial };
+}
+
+/**
+ * Returns the data point for a time at which the page has no contact with the cluster.
+ *
+ * @param {number} atMs
+ * @returns {Moment}
+ */
+export function unknownMoment(atMs) {
+  return { atMs, inFlight: 0, waitingCalls: 0, faultShare: 0, isPartial: true, period: undefined };
+}
+
+/**
+ * Appends a data point, and drops those that have left the charts.
+ *
+ * @param {readonly Moment[]} history
+ * @param {Moment} moment
+ */
+export function withMoment(history, moment) {
+  return [...history, moment].filter(({ atMs }) => atMs > moment.atMs - HISTORY_MS);
+}
 
 /**
  * Renders the charts of the last two minutes: calls per second, failures and latency.
@@ -28,20 +59,30 @@ export function charts(history, pointedAtMs, point) {
   };
   const ageLabel =
     pointedAtMs === undefined ? nothing : html`<small>${agoText(latestMoment.atMs - shownMoment.atMs)}</small>`;
+  const { callsPerSecond, failedShare, p50Ms, p99Ms, period } = shownMoment;
+  const periodNote =
+    callsPerSecond === undefined ? nothing : html`<span class="hint">in the last ${periodText(period)}</span>`;
+  const noFigure =
+    callsPerSecond === undefined
+      ? html`<p><b>${UNKNOWN}</b></p>`
+      : html`<p>${noCallsText(shownMoment)} ${periodNote}</p>`;
   return html`
     <section class="chart">
       <h2>Calls a second ${ageLabel}</h2>
-      <p><b>${countText(shownMoment.callsPerSecond)}</b> ${unfinishedCallsText(shownMoment)}</p>
+      <p><b>${sumText(callsPerSecond, shownMoment.isPartial, countText)}</b> ${periodNote} ${unfinishedCallsText(shownMoment)}</p>
       ${plot(chartView, [{ of: (moment) => moment.callsPerSecond, kind: 'calls filled' }], { least: 1, text: countText })}
     </section>
     <section class="chart">
       <h2>Failed ${ageLabel}</h2>
-      <p><b class=${shownMoment.faultShare > 0 ? 'bad' : ''}>${shareText(shownMoment.failedShare)}</b></p>
+      ${failedShare === undefined ? noFigure : html`<p><b class=${shownMoment.faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)}</b> ${periodNote}</p>`}
       ${plot(
         chartView,
         [
           { of: (moment) => moment.failedShare, kind: 'errors' },
-          { of: (moment) => moment.faultShare, kind: 'failures filled' },
+          {
+            of: (moment) => (moment.failedShare === undefined ? undefined : moment.faultShare),
+            kind: 'failures filled',
+          },
         ],
         { least: 0.01, text: shareText },
       )}
@@ -49,9 +90,9 @@ export function charts(history, pointedAtMs, point) {
     <section class="chart">
       <h2>Time taken ${ageLabel}</h2>
       ${
-        shownMoment.callsPerSecond === 0 || (shownMoment.p99Ms === 0 && shownMoment.faultShare === 1)
-          ? html`<p>${shownMoment.callsPerSecond === 0 && unfinishedCallsText(shownMoment) === '' ? 'no calls' : 'no call was served recently'}</p>`
-          : html`<p><b>${msText(shownMoment.p50Ms)}</b> <span class="calls">p50</span> <b>${msText(shownMoment.p99Ms)}</b> <span class="slow">p99</span></p>`
+        p50Ms === undefined || p99Ms === undefined
+          ? noFigure
+          : html`<p><b>${msText(p50Ms)}</b> <span class="calls">p50</span> <b>${msText(p99Ms)}</b> <span class="slow">p99</span> ${periodNote}</p>`
       }
       ${plot(
         chartView,
@@ -62,6 +103,11 @@ export function charts(history, pointedAtMs, point) {
         { least: 1, text: msText },
       )}
     </section>`;
+}
+
+/** @param {Moment} moment */
+function noCallsText(moment) {
+  return moment.callsPerSecond === 0 && unfinishedCallsText(moment) === '' ? 'no calls' : 'no call was served';
 }
 
 /** @param {Moment} moment */
@@ -77,12 +123,12 @@ function unfinishedCallsText({ inFlight, waitingCalls }) {
  *
  * @param {{ history: readonly Moment[], nowMs: number, shown: Moment, isPointed: boolean, point:
  * (atMs: number | undefined) => void }} view
- * @param {readonly { of: (moment: Moment) => number, kind: string }[]} lines
+ * @param {readonly { of: (moment: Moment) => number | undefined, kind: string }[]} lines
  * @param {{ least: number, text: (value: number) => string }} scale `least` is the smallest value
  * that the top of the y axis may have
  */
 function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text }) {
-  const peakValue = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment))));
+  const peakValue = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment) ?? 0)));
   const axisMax = roundUpToNiceNumber(Math.max(least, peakValue));
   const xOf = (/** @type {Moment} */ { atMs }) => CHART_WIDTH - ((nowMs - atMs) / HISTORY_MS) * CHART_WIDTH;
   const yOf = (/** @type {number} */ value) => CHART_HEIGHT - (value / axisMax) * CHART_HEIGHT;
@@ -91,17 +137,14 @@ function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text 
     point(nowMs - HISTORY_MS * (1 - (event.clientX - left) / width));
   };
   const paths = lines.map(({ of, kind }) => {
-    const linePath = history
-      .map(
-        (moment, i) =>
-          `${isTimeGap(history[i - 1], moment) ? 'M' : 'L'}${xOf(moment).toFixed(1)} ${yOf(of(moment)).toFixed(1)}`,
-      )
-      .join('');
-    const firstMoment = history[0];
-    const filledArea =
-      kind.includes('filled') && firstMoment
-        ? svg`<path class="area ${kind}" d=${`${linePath.replaceAll('M', 'L').replace('L', 'M')}V${CHART_HEIGHT}H${xOf(firstMoment)}Z`}></path>`
-        : nothing;
+    const segments = segmentsOf(history, of).map((moments) => ({
+      startX: xOf(moments[0] ?? shown).toFixed(1),
+      // `h0` makes a segment of a single point visible.
+      path: `M${moments.map((moment) => `${xOf(moment).toFixed(1)} ${yOf(of(moment) ?? 0).toFixed(1)}`).join('L')}h0`,
+    }));
+    const linePath = segments.map(({ path }) => path).join('');
+    const areaPath = segments.map(({ path, startX }) => `${path}V${CHART_HEIGHT}H${startX}Z`).join('');
+    const filledArea = kind.includes('filled') ? svg`<path class="area ${kind}" d=${areaPath}></path>` : nothing;
     return svg`${filledArea}<path class="line ${kind}" d=${linePath}></path>`;
   });
   const cursor = isPointed ? svg`<path class="cursor" d=${`M${xOf(shown)} 0V${CHART_HEIGHT}`}></path>` : nothing;
@@ -112,13 +155,22 @@ function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text 
 }
 
 /**
- * Whether data is missing between two data points, so that the line must not connect them.
+ * Splits a line where its value is unknown or overviews are missing, so that the chart has a gap.
  *
- * @param {Moment | undefined} before
- * @param {Moment} after
+ * @param {readonly Moment[]} history
+ * @param {(moment: Moment) => number | undefined} valueAt
  */
-function isTimeGap(before, after) {
-  return before === undefined || after.atMs - before.atMs > 5_000;
+function segmentsOf(history, valueAt) {
+  /** @type {Moment[][]} */
+  const segments = [];
+  for (const [index, moment] of history.entries()) {
+    if (valueAt(moment) === undefined) continue;
+    const before = history[index - 1];
+    const isAfterGap = before === undefined || valueAt(before) === undefined || moment.atMs - before.atMs > MAX_STEP_MS;
+    if (isAfterGap) segments.push([]);
+    segments.at(-1)?.push(moment);
+  }
+  return segments;
 }
 
 /**
@@ -131,6 +183,8 @@ function roundUpToNiceNumber(value) {
   return powerOfTen * /** @type {number} */ ([1, 2, 5, 10].find((step) => step * powerOfTen >= value * 0.999));
 }
 
-export const HISTORY_MS = 120_000;
+const HISTORY_MS = 120_000;
+/** The longest time between two data points that a line connects. */
+const MAX_STEP_MS = 3_000;
 const CHART_WIDTH = 240;
 const CHART_HEIGHT = 48;

@@ -1,6 +1,6 @@
 /** @import { Flow } from '../monitoring/call-flows.ts' */
 /** @import { NodeOverview, Overview } from '../monitoring/overview.ts' */
-import { agoText, bytesText, callsText, durationText, shareText } from './figures.js';
+import { agoText, bytesText, callsText, durationText, periodText, shareText, UNKNOWN } from './figures.js';
 import { html, nothing } from './lit-html.js';
 import { isSidecar, servedText, stateOf, stateText } from './states.js';
 import { methodTable } from './tables.js';
@@ -46,7 +46,7 @@ function detailsContent(node, flows, link) {
       ? []
       : /** @type {const} */ ([
           ['Running for', durationText(process.uptimeMs)],
-          ['Event loop busy', shareText(process.busyShare)],
+          ['Event loop busy', process.busyShare === undefined ? UNKNOWN : shareText(process.busyShare)],
           ['Memory', bytesText(process.memoryBytes)],
           ['Clients connected', process.connections],
           ['Process', `${process.pid}, Node.js ${process.nodeVersion}`],
@@ -85,9 +85,9 @@ function callList(title, flows, link) {
   if (flows.length === 0) return nothing;
   const sortedFlows = [...flows].sort((a, b) => b.callsPerSecond - a.callsPerSecond);
   return html`<h3>${title}</h3><ul>${sortedFlows.map(
-    ({ other, failedShare, faultShare, ...calls }) => html`<li>
+    ({ other, failedShare, faultShare, period, ...calls }) => html`<li>
       ${other === '' ? 'Clients' : link(other)}
-      <span>${callsText(calls)}${failedShare > 0 ? html`, <span class=${faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)} failed</span>` : nothing}</span>
+      <span>${callsText(calls)}${failedShare > 0 ? html`, <span class=${faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)} failed</span>` : nothing}${period && html` <span class="hint">(last ${periodText(period)})</span>`}</span>
     </li>`,
   )}</ul>`;
 }

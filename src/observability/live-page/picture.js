@@ -2,12 +2,12 @@
 /** @import { Arrangement, Box, Place } from './arrange.js' */
 /** @import { Calls, Route } from './routes.js' */
 import { arrange } from './arrange.js';
-import { callsText, countText, msText, waitingText } from './figures.js';
+import { callsText, countText, msText, sumText, waitingText } from './figures.js';
 import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { Relations } from './relations.js';
 import { maxCallsAtOneSide, routesOf } from './routes.js';
-import { servedText, staleNodes, stateOf, stateText } from './states.js';
+import { lacksFigures, servedText, staleNodes, stateOf, stateText } from './states.js';
 
 /**
  * The diagram "Who calls whom". With up to 60 nodes, each node has its own box. In a larger
@@ -149,10 +149,11 @@ export class Picture {
 
   /** @param {readonly NodeOverview[]} nodes the nodes of one group */
   #nodeCells(nodes) {
-    const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond;
+    const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond ?? 0;
     const maxCallRate = Math.max(...nodes.map(rateOf), 0.1);
     const totalCallRate = nodes.reduce((sum, node) => sum + rateOf(node), 0);
-    return html`<p>${countText(totalCallRate)}/s</p>
+    const isPartial = nodes.some(lacksFigures);
+    return html`<p>${sumText(totalCallRate, isPartial, countText)}/s</p>
       <div class="cells" .style=${`--cell: ${this.#cellSize}px`}>${nodes.map((node) => {
         const activityLevel = Math.ceil((3 * rateOf(node)) / maxCallRate);
         return html`<i class="${stateOf(node)} level-${activityLevel}" title=${titleOf(node)} @click=${() => this.#selectNode(node.nodeId)}></i>`;
@@ -201,11 +202,11 @@ function titleOf(node) {
 
 /** @param {NodeOverview} node */
 function nodeStatistics(node) {
-  const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare, sent } = node;
+  const { callsPerSecond = 0, inFlight = 0, p99Ms, waitingCalls, slotShare, sent } = node;
   const callsLabel = callsText(sent ?? node);
   const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
   if (warning === '')
-    return html`<span>${callsLabel}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
+    return html`<span>${callsLabel}</span><span class="time">${p99Ms === undefined ? nothing : msText(p99Ms)}</span>`;
   // A narrow box cannot fit both the call rate and the warning, so the stylesheet hides the rate
   // there.
   return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${callsLabel}</span>`}<span class="warn">${warning}</span>`;

@@ -1,19 +1,22 @@
-/** @import { MethodRate, NodeOverview } from '../monitoring/overview.ts' */
-import { bytesText, countText, msText, shareText } from './figures.js';
+/** @import { MethodRate } from '../monitoring/call-figures.ts' */
+/** @import { NodeOverview } from '../monitoring/overview.ts' */
+import { bytesText, countText, msText, periodText, shareText, sumText, UNKNOWN } from './figures.js';
 import { html, nothing } from './lit-html.js';
-import { isSidecar, stateOf, stateText } from './states.js';
+import { isSidecar, lacksFigures, stateOf, stateText } from './states.js';
 
 /**
  * Renders the table of methods. A method for which a worker is avoided has a row even without
  * calls, because that worker's failures end as soon as it is avoided.
  *
  * @param {readonly MethodRate[]} served
- * @param {readonly NodeOverview[]} nodes
+ * @param {readonly NodeOverview[]} nodes the nodes whose calls `served` adds up
  */
 export function methodTable(served, nodes) {
+  const isPartial = nodes.some(lacksFigures);
   const avoidedNodes = nodes.filter(({ state, avoidedBy }) => state === 'alive' && avoidedBy > 0);
   const idleMethods = new Set(avoidedNodes.flatMap(({ avoidedMethods }) => avoidedMethods));
   for (const { method } of served) idleMethods.delete(method);
+  /** @type {MethodRate[]} */
   const methods = [...served, ...[...idleMethods].map((method) => ({ ...NO_CALLS, method }))];
   const avoidedNote = (/** @type {string} */ method) => {
     const [first, ...others] = avoidedNodes.filter(({ avoidedMethods }) => avoidedMethods.includes(method));
@@ -21,14 +24,15 @@ export function methodTable(served, nodes) {
       first && html`<p class="warn">avoided at ${others.length > 0 ? `${others.length + 1} workers` : first.label}</p>`
     );
   };
-  if (methods.length === 0) return html`<p class="hint">No call was served in the last seconds.</p>`;
+  if (methods.length === 0)
+    return html`<p class="hint">${isPartial ? 'Figures are missing, so the calls are unknown.' : 'No call was served recently.'}</p>`;
   const sortedMethods = methods.sort((a, b) => a.method.localeCompare(b.method, 'en'));
   return html`<div class="scroll"><table>
-    <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th></tr></thead>
+    <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th><th>Period</th></tr></thead>
     <tbody>${sortedMethods.map(
       (rate) => html`<tr>
-        <th scope="row">${rate.method.split(/(?=\.)/).map((part) => html`<wbr>${part}`)}${avoidedNote(rate.method)}</th><td>${countText(rate.callsPerSecond)}</td>${failedCell(rate)}
-        <td class="extra">${durationTextOf(rate, rate.p50Ms)}</td><td>${durationTextOf(rate, rate.p99Ms)}</td><td>${rate.inFlight}</td>
+        <th scope="row">${rate.method.split(/(?=\.)/).map((part) => html`<wbr>${part}`)}${avoidedNote(rate.method)}</th><td>${sumText(rate.callsPerSecond, isPartial, countText)}</td>${failedCell(rate)}
+        <td class="extra">${durationTextOf(rate, rate.p50Ms)}</td><td>${durationTextOf(rate, rate.p99Ms)}</td><td>${sumText(rate.inFlight, isPartial)}</td><td class="hint">${rate.period ? periodText(rate.period) : '–'}</td>
       </tr>`,
     )}</tbody>
   </table></div>`;
@@ -51,7 +55,7 @@ export function nodeTable(nodes, { query, search, select }) {
   );
   const stateRankOf = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
   // The failure share is rounded for sorting, so that the rows do not change places every second.
-  const roundedFailedShare = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare);
+  const roundedFailedShare = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare ?? 0);
   const sortedNodes = [...matchingNodes].sort(
     (a, b) =>
       stateRankOf(a) - stateRankOf(b) ||
@@ -68,9 +72,21 @@ export function nodeTable(nodes, { query, search, select }) {
       <thead><tr><th>Node</th><th class="text">State</th><th>Calls/s</th><th>Failed</th><th class="extra">p99</th><th>In flight</th><th class="extra">Busy</th><th class="extra">Memory</th></tr></thead>
       <tbody>${sortedNodes.slice(0, MAX_ROWS).map((node) => nodeRow(node, select))}</tbody>
     </table></div>
+    ${periodHint(matchingNodes)}
     ${matchingNodes.length === 0 ? html`<p class="hint">No node matches “${query}”.</p>` : nothing}
     ${nodes.some(isSidecar) ? html`<p class="hint">For a model server, Busy and Memory are those of its sidecar, rpcnet expose.</p>` : nothing}
     ${hiddenRowCount > 0 ? html`<p class="hint">${hiddenRowCount.toLocaleString('en')} more. Search to see them.</p>` : nothing}`;
+}
+
+/** @param {readonly NodeOverview[]} nodes */
+function periodHint(nodes) {
+  const periods = nodes.flatMap(({ period, sent, methods }) =>
+    period && (sent || methods.length > 0) ? [period] : [],
+  );
+  if (periods.length === 0) return nothing;
+  const shortestMs = Math.min(...periods.map((period) => period.shortestMs));
+  const longestMs = Math.max(...periods.map((period) => period.longestMs));
+  return html`<p class="hint">Calls of the last ${periodText({ shortestMs, longestMs })}. A node's details have the period of each method.</p>`;
 }
 
 /**
@@ -83,26 +99,38 @@ function nodeRow(node, select) {
   return html`<tr>
     <th scope="row"><button value=${nodeId} @click=${() => select(nodeId)}>${label}</button>${modelServer ? html`<span class="models">${modelServer.models}</span>` : nothing}</th>
     <td class="state ${stateOf(node)}">${stateText(node)}</td>
-    <td>${countText(callsPerSecond)}</td>${failedCell(node)}<td class="extra">${durationTextOf(node, node.p99Ms)}</td>
-    <td>${inFlight}</td>
-    <td class="extra">${process ? shareText(process.busyShare) : '–'}</td>
-    <td class="extra">${process ? bytesText(process.memoryBytes) : '–'}</td>
+    <td>${callsPerSecond === undefined ? noFigureText(node) : countText(callsPerSecond)}</td>${failedCell(node)}<td class="extra">${durationTextOf(node, node.p99Ms)}</td>
+    <td>${inFlight ?? noFigureText(node)}</td>
+    <td class="extra">${process?.busyShare === undefined ? noFigureText(node) : shareText(process.busyShare)}</td>
+    <td class="extra">${process ? bytesText(process.memoryBytes) : noFigureText(node)}</td>
   </tr>`;
 }
 
-/** @param {{ callsPerSecond: number, failedShare: number, faultShare: number }} rate */
-function failedCell({ callsPerSecond, failedShare, faultShare }) {
-  return html`<td class=${faultShare > 0 ? 'bad' : ''}>${callsPerSecond === 0 ? '–' : shareText(failedShare)}</td>`;
+/** @param {MethodRate | NodeOverview} rate */
+function failedCell(rate) {
+  const { failedShare, faultShare } = rate;
+  return html`<td class=${faultShare > 0 ? 'bad' : ''}>${failedShare === undefined ? noFigureText(rate) : shareText(failedShare)}</td>`;
 }
 
 /**
- * @param {{ callsPerSecond: number }} rate
- * @param {number} ms
+ * @param {MethodRate | NodeOverview} rate
+ * @param {number | undefined} ms
  */
-function durationTextOf({ callsPerSecond }, ms) {
-  return callsPerSecond === 0 ? '–' : msText(ms);
+function durationTextOf(rate, ms) {
+  return ms === undefined ? noFigureText(rate) : msText(ms);
+}
+
+/**
+ * Tells a figure that is unknown from one that does not exist, such as the latency of no calls, or
+ * any figure of a node that has left.
+ *
+ * @param {MethodRate | NodeOverview} rate
+ */
+function noFigureText(rate) {
+  const hasLeft = 'state' in rate && rate.state === 'left';
+  return rate.callsPerSecond === undefined && !hasLeft ? UNKNOWN : '–';
 }
 
 const STATE_ORDER = ['failing', 'failed', 'suspect', 'silent', 'sick', 'affected', 'alive', 'unknown', 'left'];
-const NO_CALLS = { callsPerSecond: 0, failedShare: 0, faultShare: 0, p50Ms: 0, p99Ms: 0, inFlight: 0 };
+const NO_CALLS = { callsPerSecond: 0, faultShare: 0, inFlight: 0, period: undefined };
 const MAX_ROWS = 25;

@@ -5,7 +5,17 @@
 
 import { anyMethodOf } from '../../cluster/admin/admin-protocol.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
-import { faultShareOf, groupBy, keyOf, type OutgoingRate, rateOf, type ServedCalls, sumOf } from './call-rates.ts';
+import {
+  faultShareOf,
+  groupBy,
+  keyOf,
+  type OutgoingRate,
+  type Period,
+  periodOf,
+  perSecond,
+  type ServedCalls,
+  sumOf,
+} from './call-rates.ts';
 import type { NodeActivity } from './node-activity.ts';
 
 /** Calls from one node to another, or from one role to another. */
@@ -19,7 +29,11 @@ export interface Flow {
   readonly failedShare: number;
   /** The share of the calls that failed through the server's fault, from 0 to 1. */
   readonly faultShare: number;
+  readonly period: Period | undefined;
 }
+
+/** The calls of one method from one node, or from outside the cluster, to another node. */
+type FlowPart = Omit<OutgoingRate, 'method'>;
 
 /** Describes where the calls that one node served for one method came from. */
 interface CallOrigin {
@@ -36,12 +50,16 @@ interface CallOrigin {
 /** Returns the origin of the calls that each node served for each method. */
 export function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingRate[]): readonly CallOrigin[] {
   const servedCalls = responsive.flatMap(({ served }) => served);
-  const servingNodeIds = new Set(servedCalls.map(({ nodeId }) => nodeId));
-  const outsideShares = unexplainedShares(servedCalls, made);
-  const enteringShares = unexplainedShares(
-    servedCalls,
-    made.filter(({ from }) => servingNodeIds.has(from)),
+  const servingNodes = new Map(
+    responsive.flatMap((activity) => activity.served.map(({ nodeId }) => [nodeId, activity])),
   );
+  // A node can have made calls on behalf of others only if it served a call in the same period.
+  const isNested = ({ from, seconds }: OutgoingRate): boolean => {
+    const caller = servingNodes.get(from);
+    return caller !== undefined && (caller.idleSeconds < seconds || caller.served.some(({ inFlight }) => inFlight > 0));
+  };
+  const outsideShares = unexplainedShares(servedCalls, made);
+  const enteringShares = unexplainedShares(servedCalls, made.filter(isNested));
   return servedCalls.map((calls) => ({
     calls,
     outsideShare: outsideShares.get(calls) ?? 0,
@@ -108,16 +126,23 @@ export function scaledCalls(calls: ServedCalls, share: number): ServedCalls {
 }
 
 /** Returns the part of the served calls that came from outside the cluster. */
-export function flowFromOutside({ calls, outsideShare }: CallOrigin): Flow {
-  const { callsPerSecond, inFlight, failedShare } = rateOf([scaledCalls(calls, outsideShare)]);
-  return { from: '', to: calls.nodeId, callsPerSecond, inFlight, failedShare, faultShare: faultShareOf([calls]) };
+export function flowFromOutside({ calls, outsideShare }: CallOrigin): FlowPart {
+  return {
+    from: '',
+    to: calls.nodeId,
+    seconds: calls.seconds,
+    callsPerSecond: outsideShare * perSecond([calls], 'count'),
+    inFlight: Math.round(outsideShare * calls.inFlight),
+    failedShare: calls.count === 0 ? 0 : calls.failed / calls.count,
+    faultShare: faultShareOf([calls]),
+  };
 }
 
 /**
  * Merges the flows of all methods into one flow for each pair of caller and callee. `endOf` maps a
  * node id to the node, role or group under which the node is shown.
  */
-export function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => string): readonly Flow[] {
+export function mergedFlows(parts: readonly FlowPart[], endOf: (nodeId: string) => string): readonly Flow[] {
   const flowsByPair = groupBy(
     parts.filter(({ callsPerSecond, inFlight }) => callsPerSecond + inFlight > 0),
     ({ from, to }) => `${endOf(from)}\n${endOf(to)}`,
@@ -134,6 +159,7 @@ export function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => s
       inFlight: sumOf(flows, (flow) => flow.inFlight),
       failedShare: meanOf('failedShare'),
       faultShare: meanOf('faultShare'),
+      period: periodOf(flows.map((flow) => (flow.callsPerSecond > 0 ? flow.seconds : 0))),
     };
   });
 }

@@ -4,6 +4,14 @@ import { type NodeService, servicesBetween } from './service-rates.ts';
 
 /** What a node did between two of its reports. */
 export interface NodeActivity {
+  /** The time between the reports. 0 if the node has sent only one, so its rates are unknown. */
+  readonly seconds: number;
+  /** For how long no call that the node serves has ended. */
+  readonly idleSeconds: number;
+  /** Whether the reports are too old to show. They then only explain the calls at other nodes. */
+  readonly isOutdated?: boolean;
+  /** Whether parts of the reports were dropped to fit the size budget. */
+  readonly isTruncated?: boolean;
   readonly served: readonly ServedCalls[];
   readonly made: readonly OutgoingRate[];
   readonly services: readonly NodeService[];
@@ -13,21 +21,23 @@ export interface NodeActivity {
 
 /** Statistics of the process in which a node runs. */
 export interface ProcessOverview extends Omit<ProcessReport, 'busyMs'> {
-  /** The share of the time in which the event loop was busy, from 0 to 1. */
-  readonly busyShare: number;
+  /** The share of the time in which the event loop was busy, from 0 to 1. Absent if unknown. */
+  readonly busyShare?: number;
 }
 
 /** Computes a node's activity from the difference between two of its reports. */
 export function activityBetween(first: CallReport, last: CallReport): NodeActivity {
   const elapsedMs = last.atMs - first.atMs;
-  const outgoingRates = outgoingRatesBetween(first, last);
+  const served = servedBetween(first, last);
   const { busyMs, ...process } = last.process;
-  const busyShare = elapsedMs === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / elapsedMs);
+  const busyShare = Math.min(1, (busyMs - first.process.busyMs) / elapsedMs);
   return {
-    served: servedBetween(first, last),
-    made: outgoingRates,
+    seconds: elapsedMs / 1_000,
+    idleSeconds: served.some(({ count }) => count > 0) ? 0 : elapsedMs / 1_000,
+    served,
+    made: outgoingRatesBetween(first, last),
     services: servicesBetween(first, last),
     outside: last.outside,
-    process: { ...process, busyShare },
+    process: { ...process, ...(elapsedMs > 0 && { busyShare }) },
   };
 }

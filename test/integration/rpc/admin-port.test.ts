@@ -95,6 +95,20 @@ describe('the admin port', () => {
     assert.equal((await get(address, '/sd', { host: 'app:9700' })).body, '[{"targets":["app:9700"],"labels":{}}]');
   });
 
+  it('tells the dashboard that a server without a cluster is not ready', async (t) => {
+    const server = new Server({ cert: 'cert', key: 'key' });
+    t.after(() => server.close());
+    server.health.set('', 'NOT_SERVING');
+    const { address } = await server.enableAdmin({ address: '127.0.0.1:0' });
+    const { body } = await fetch(`http://${address}/api/stream`);
+    let text = '';
+    for await (const chunk of body ?? []) {
+      text += Buffer.from(chunk).toString();
+      if (text.includes('\n\n')) break;
+    }
+    assert.deepEqual(JSON.parse(text.slice('data: '.length, text.indexOf('\n\n'))).nodes[0].unready, ['']);
+  });
+
   it('answers probes and Prometheus until the server has closed', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });

@@ -25,7 +25,10 @@ describe('the headline', () => {
       await cluster.stopWorkers();
       await cluster.load(8, call);
       const { total } = overviews.at(-1) as Overview;
-      assert.deepEqual(latestHeadline(overviews), ['failing', '100 % of the calls of Work fail']);
+      assert.deepEqual(latestHeadline(overviews), [
+        'failing',
+        '100 % of the calls of Work failed in the last 3 s: no worker',
+      ]);
       assert.deepEqual([Math.round(total.callsPerSecond), total.failedShare, total.faultShare], [10, 1, 1]);
       await cluster.worker('new');
       await cluster.load(8, call);
@@ -34,6 +37,28 @@ describe('the headline', () => {
       const faults = Number(metric.exec(metricsText(cluster.gateway.server))?.[1]);
       assert.ok(faults >= 75 && faults <= 90, `${faults} of about 80 faults were counted`);
     });
+
+  it('names workers that are not ready, and gives that as the reason why calls fail', async () => {
+    const cluster = await new IncidentCluster().start();
+    const overviews = watch(cluster);
+    const setHealth = async (service: string, status: 'SERVING' | 'NOT_SERVING', count: number): Promise<void> => {
+      for (const { server } of cluster.workers.slice(0, count)) server.health.set(service, status);
+      await cluster.load(6, cluster.callWork);
+    };
+    await setHealth('', 'NOT_SERVING', 2);
+    assert.deepEqual(latestHeadline(overviews), [
+      'failing',
+      '2 workers not ready, 100 % of the calls of Work failed in the last 3 s: no worker is ready',
+    ]);
+    assert.deepEqual(
+      overviews.at(-1)?.nodes.map(({ unready }) => unready),
+      [undefined, [''], ['']],
+    );
+    await setHealth('', 'SERVING', 2);
+    assert.deepEqual(latestHeadline(overviews), ['alive', '3 nodes, all alive']);
+    await setHealth('Mail', 'NOT_SERVING', 1);
+    assert.deepEqual(latestHeadline(overviews), ['sick', 'well not ready for Mail']);
+  });
 
   it('counts the faults of a createPool client that was cut off for minutes', async () => {
     const cluster = await new IncidentCluster().start();
@@ -65,7 +90,10 @@ describe('the headline', () => {
     const [overviews, fetch] = [watch(cluster), poolFetch(cluster.gateway)];
     const request = { method: 'POST', body: '{"model":"m","messages":[]}' };
     await cluster.load(5, async () => (await fetch('http://pool/v1/chat/completions', request)).text());
-    assert.deepEqual(latestHeadline(overviews), ['failing', '100 % of the calls of ModelServer fail']);
+    assert.deepEqual(latestHeadline(overviews), [
+      'failing',
+      '100 % of the calls of ModelServer failed in the last 3 s: no worker',
+    ]);
   });
 
   it('warns of a node whose report does not arrive, and still counts its calls in flight', async () => {

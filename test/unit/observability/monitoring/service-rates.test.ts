@@ -15,8 +15,15 @@ describe('a full pool', () => {
   it('is shown as full, also when its calls began before anybody looked', async () => {
     const pool = await fullPool();
     const { services, nodes, flows, total } = await look(pool, 5_000);
-    const { longestWaitMs = 0, itemsPerSecond = 0, ...rest } = services[0] ?? {};
-    assert.deepEqual(rest, { name: 'Chat', workers: 2, usedSlots: 2, capacity: 2, waitingCalls: 4 });
+    const { longestWaitMs = 0, itemsPerSecond = 0, itemPeriod: _, ...rest } = services[0] ?? {};
+    assert.deepEqual(rest, {
+      name: 'Chat',
+      workers: 2,
+      usedSlots: 2,
+      capacity: 2,
+      waitingCalls: 4,
+      failurePeriod: undefined,
+    });
     assert.ok(longestWaitMs > 6_000 && longestWaitMs <= 7_000, `${longestWaitMs} ms`);
     assert.equal(Math.round(itemsPerSecond), 20);
     assert.equal(total.inFlight, 2);
