@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
-import { notServingOf } from '../pool/routing/worker.ts';
+import { notServingIn } from '../server-tags.ts';
 import type { NodeState } from '../swim/node-info.ts';
 import { eventText, subjectOf } from './event-text.ts';
 import { modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
@@ -108,7 +108,7 @@ export class EventLog {
 }
 
 function workerConditionOf({ tags }: TaggedNode): string {
-  const services = notServingOf(tags);
+  const services = notServingIn(tags);
   if (services.length === 0) return 'ready';
   return services.includes('') ? 'not ready' : `not ready for ${services.join(', ')}`;
 }

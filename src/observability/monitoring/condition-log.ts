@@ -2,8 +2,8 @@ import type { Overview, OverviewEvent } from './overview.ts';
 
 /**
  * Adds an event to the overviews when a condition begins or ends that the membership log cannot
- * know, such as callers avoiding a worker. The events come from comparing overviews. The log
- * outlasts a closed page, so that an event keeps its time when the page is opened again.
+ * know, such as an avoided worker or an outage of Redis. The events come from comparing overviews.
+ * The log outlasts a closed page, so that an event keeps its time when the page is opened again.
  */
 export class ConditionLog {
   /** The conditions that held in the previous overview, by subject. */
@@ -20,8 +20,9 @@ export class ConditionLog {
     const conditions = new Map<string, Condition>();
     const time = { atMs: overview.atMs, ...(this.#hasGap && { isEarlier: true }) };
     const events = [...this.#events];
-    for (const { subject, condition } of avoidanceOf(overview)) {
+    for (const { subject, condition: observed } of [...avoidanceOf(overview), ...outagesOf(overview)]) {
       const previous = this.#conditions.get(subject);
+      const condition = observed === 'unknown' ? previous : observed;
       if (condition === undefined) {
         if (previous !== undefined) events.push({ ...previous.end, ...time });
         continue;
@@ -39,7 +40,7 @@ export class ConditionLog {
 /** What an overview says about one subject. The condition is undefined if the subject is well. */
 interface Observation {
   readonly subject: string;
-  readonly condition: Condition | undefined;
+  readonly condition: Condition | 'unknown' | undefined;
 }
 
 /** The events that report the beginning and the end of a condition. */
@@ -48,12 +49,27 @@ interface Condition {
   readonly end: Pick<OverviewEvent, 'kind' | 'text'>;
 }
 
-function avoidanceOf({ nodes }: Overview): readonly Observation[] {
+function outagesOf({ jobs }: Overview): readonly Observation[] {
+  return jobs.map(({ method, outage, queue }): Observation => {
+    const subject = `jobs ${method}`;
+    if (outage === undefined) return { subject, condition: queue ? undefined : 'unknown' };
+    return {
+      subject,
+      condition: {
+        begin: { kind: 'redisDown', text: `jobs of ${method}: ${outage}` },
+        end: { kind: 'redisUp', text: `jobs of ${method}: Redis works again` },
+      },
+    };
+  });
+}
+
+function avoidanceOf({ nodes, isPartial }: Overview): readonly Observation[] {
   return nodes
     .filter(({ state }) => state === 'alive')
     .map(({ nodeId, label, avoidedBy, avoidedMethods }): Observation => {
       const subject = `node ${nodeId}`;
-      if (avoidedBy === 0) return { subject, condition: undefined };
+      // The caller that avoids the worker may be a node whose figures are missing.
+      if (avoidedBy === 0) return { subject, condition: isPartial ? 'unknown' : undefined };
       const avoidedText = avoidedMethods.length > 0 ? `avoided for ${avoidedMethods.join(', ')}` : 'avoided';
       return {
         subject,

@@ -92,7 +92,7 @@ function addJobStats(a: JobStats, b: JobStats): JobStats {
 }
 
 /** A method has two queues if its jobs use two prefixes, or two servers. */
-function addQueues(a: JobQueueStats, b: JobQueueStats): JobQueueStats {
+export function addQueues(a: JobQueueStats, b: JobQueueStats): JobQueueStats {
   const sums = numbersOf(JOB_QUEUE_FIELDS, (name) => a[name] + b[name]);
   return { ...sums, longestWaitMs: Math.max(a.longestWaitMs, b.longestWaitMs) };
 }
