@@ -88,11 +88,11 @@ export function charts(history, pointedAtMs, point) {
       )}
     </section>
     <section class="chart">
-      <h2>Time taken ${ageLabel}</h2>
+      <h2>Time taken ${pointedAtMs === undefined && p50Ms !== undefined ? html`<small>last ${periodText(period)}</small>` : ageLabel}</h2>
       ${
         p50Ms === undefined || p99Ms === undefined
           ? noFigure
-          : html`<p><b>${msText(p50Ms)}</b> <span class="calls">p50</span> <b>${msText(p99Ms)}</b> <span class="slow">p99</span> ${periodNote}</p>`
+          : html`<p><b>${msText(p50Ms)}</b> <span class="calls">p50</span> <b>${msText(p99Ms)}</b> <span class="slow">p99</span></p>`
       }
       ${plot(
         chartView,
