@@ -77,6 +77,7 @@ type Role =
   | 'http/node'
   | 'mesh/node'
   | 'paced/stack'
+  | 'pool/node'
   | 'threads/server'
   | 'workers/node';
 
