@@ -217,6 +217,20 @@ describe('reported demand', () => {
     assert.deepEqual(demand.totals(), [{ ...idle, jobs: [{ ...stats, status: 'closed' }] }]);
   });
 
+  it('keeps the demand known if a silent caller has not surveyed the queue', () => {
+    const clock = new FakeClock();
+    const demand = new OutsideDemand(clock);
+    const idle = { ...row, waiting: 0 };
+    const stats = { method: 'Work.run', counts: emptyJobCounts() };
+    demand.add(clock);
+    // A caller that has just started does not know yet that another process renews its lease.
+    for (const report of [idle, { ...idle, hasUnknownJobs: true }]) {
+      demand.report(clock, [{ ...report, jobs: [{ ...stats, status: 'up' }] }]);
+      clock.advance(6_000);
+      assert.deepEqual(demand.totals(), [{ ...idle, jobs: [{ ...stats, status: 'unknown' }] }]);
+    }
+  });
+
   it('keeps a row with calls before idle and lapsed ones', () => {
     const clock = new FakeClock();
     const demand = new OutsideDemand(clock);
