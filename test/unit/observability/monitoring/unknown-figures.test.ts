@@ -4,6 +4,7 @@ import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { rateRows, serviceRows } from '../../../../src/cli/cluster-text.ts';
 import { tableLines } from '../../../../src/cli/screen.ts';
 import type { CallReport } from '../../../../src/cluster/admin/admin-protocol.ts';
+import { JOB_QUEUE_FIELDS, numbersOf } from '../../../../src/rpc/meters/job-stats.ts';
 import { ScriptedDashboard } from '../../../support/scripted-dashboard.ts';
 
 describe('the figures of a node are unknown', () => {
@@ -41,6 +42,38 @@ describe('the figures of a node are unknown', () => {
     assert.deepEqual([node?.callsPerSecond, node?.process?.busyShare], [undefined, undefined]);
     await page.wait(1);
     assert.deepEqual([page.states()[1], page.latest.nodes[1]?.callsPerSecond], ['new alive', 0]);
+  });
+});
+
+describe('a queue of jobs that no process reports', () => {
+  const row = { method: 'Llm.ask', failedSubmissions: 0 };
+  const emptyQueue = numbersOf(JOB_QUEUE_FIELDS, () => 0);
+  const backlog = [{ ...row, queue: { ...emptyQueue, waiting: 30 } }];
+  const noBacklog = [{ ...row, queue: emptyQueue }];
+
+  /** Returns the page after the gateway has reported each list of jobs in turn. */
+  async function pageAfter(...steps: readonly CallReport['jobs'][]): Promise<ScriptedDashboard> {
+    const page = await ScriptedDashboard.open(['w0']);
+    page.call('w0', 'Llm.ask', { ok: 1 });
+    for (const jobs of steps) {
+      page.intercept = async (report) => (report.nodeId === 'gateway' ? { ...report, jobs } : report);
+      await page.wait(2);
+    }
+    return page;
+  }
+
+  const cases = { 'until another process takes over': [row], 'after the last process has closed': [] };
+  for (const [name, jobs] of Object.entries(cases))
+    it(`makes the waiting calls of its service unknown ${name}`, async () => {
+      const page = await pageAfter(backlog, jobs);
+      assert.equal(page.headline(), 'unknown: the jobs of Llm.ask are unknown');
+      assert.deepEqual([page.latest.jobs, page.latest.services[0]?.isWaitingUnknown], [[row], true]);
+    });
+
+  it('leaves the page if it was empty when it was last reported', async () => {
+    const page = await pageAfter(backlog, noBacklog, []);
+    assert.equal(page.headline(), 'alive: 2 nodes, all alive');
+    assert.deepEqual(page.latest.jobs, []);
   });
 });
 
