@@ -7,6 +7,8 @@ const [, QUERY] = /```promql\n([^`]+)```/.exec(readDocument('docs/how-to/autosca
 const NODES = 'rpcnet_cluster_nodes{node="a",state="alive"}';
 const demand = (node: string): string => `rpcnet_service_demand{node="${node}",rpc_service="InferenceService"}`;
 const unknown = (service: string): string => `rpcnet_service_jobs_unknown{node="a",rpc_service="${service}"}`;
+const redisUp = (method: string): string => `rpcnet_jobs_redis_up{node="a",rpc_method="${method}"}`;
+const OPEN_JOBS = 'rpcnet_jobs_open{node="b",rpc_method="InferenceService.generate",state="waiting"}';
 
 describe("the manual's query for an autoscaler", () => {
   const cases: [title: string, series: Record<string, number>, workers: number[]][] = [
@@ -16,6 +18,16 @@ describe("the manual's query for an autoscaler", () => {
       'returns nothing while the jobs are unknown',
       { [NODES]: 2, [demand('b')]: 0, [unknown('InferenceService')]: 1 },
       [],
+    ],
+    [
+      'returns nothing while no process reports a queue of the service',
+      { [NODES]: 1, [demand('a')]: 0, [redisUp('InferenceService.generate')]: 1 },
+      [],
+    ],
+    [
+      'counts the jobs that another node reports, whatever the queues of other services do',
+      { [demand('b')]: 8, [OPEN_JOBS]: 8, [redisUp('InferenceService.generate')]: 1, [redisUp('Other.run')]: 1 },
+      [2],
     ],
     ['returns nothing while no node is scraped', { up: 0 }, []],
   ];
