@@ -3,8 +3,8 @@ import { serviceOf } from '../../rpc/reflection.ts';
 import type { Overview } from './overview.ts';
 
 /**
- * Marks the queues of jobs that no process reports. Their jobs still wait in Redis, so without this,
- * a backlog would turn into "Waiting 0" when the process that surveys it stops.
+ * Marks the queues of jobs that no process reports. Their jobs still wait in Redis, so a backlog
+ * must not turn into "Waiting 0" when the process that surveys it stops.
  */
 export class UnknownQueues {
   /** The methods that had waiting or pausing jobs when their queue was last reported. */
