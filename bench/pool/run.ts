@@ -22,7 +22,7 @@ interface Contender {
   readonly rates: number[];
 }
 
-/** A calm start has no full garbage collection. A slow one has one after each of the first calls. */
+/** A slow start has a full garbage collection after each first call, and a calm one has none. */
 const START_FLAGS = {
   calm: ['--initial-old-space-size=256', '--no-memory-reducer'],
   slow: ['--expose-gc'],

@@ -1,6 +1,6 @@
 /**
  * Runs `render`, and keeps the keyboard's focus on the button of the same node. Rendering reuses
- * the buttons of a list by position, so after sorting, the focused one would stand for another node.
+ * buttons by position, so after a list is sorted, the focused one would stand for another node.
  *
  * @param {() => void} render
  */
