@@ -335,7 +335,9 @@ function statText({ services, methods, avoided, missing, isPartial }: ClusterSta
     ),
     ...missing.map(({ nodeId, state }) => `${nodeId} ${state === 'failed' ? 'has failed' : 'does not answer'}`),
   ];
-  const noCallsText = `${hasCalls ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s${isPartial ? ' at the nodes that reported' : ''}`;
+  const finding = hasCalls ? 'no call was served' : 'no calls';
+  const scope = isPartial ? ' at the nodes that reported' : '';
+  const noCallsText = `${finding} within ${SAMPLE_INTERVAL_MS / 1_000} s${scope}`;
   return [
     ...(services.length === 0
       ? []

@@ -66,6 +66,7 @@ export function charts(history, pointedAtMs, point) {
     callsPerSecond === undefined
       ? html`<p><b>${UNKNOWN}</b></p>`
       : html`<p>${noCallsText(shownMoment)} ${periodNote}</p>`;
+  const failedClass = shownMoment.faultShare > 0 ? 'bad' : '';
   return html`
     <section class="chart">
       <h2>Calls a second ${ageLabel}</h2>
@@ -74,7 +75,7 @@ export function charts(history, pointedAtMs, point) {
     </section>
     <section class="chart">
       <h2>Failed ${ageLabel}</h2>
-      ${failedShare === undefined ? noFigure : html`<p><b class=${shownMoment.faultShare > 0 ? 'bad' : ''}>${shareText(failedShare)}</b> ${periodNote}</p>`}
+      ${failedShare === undefined ? noFigure : html`<p><b class=${failedClass}>${shareText(failedShare)}</b> ${periodNote}</p>`}
       ${plot(
         chartView,
         [

@@ -109,7 +109,8 @@ function nodeRow(node, select) {
 /** @param {MethodRate | NodeOverview} rate */
 function failedCell(rate) {
   const { failedShare, faultShare } = rate;
-  return html`<td class=${faultShare > 0 ? 'bad' : ''}>${failedShare === undefined ? noFigureText(rate) : shareText(failedShare)}</td>`;
+  const text = failedShare === undefined ? noFigureText(rate) : shareText(failedShare);
+  return html`<td class=${faultShare > 0 ? 'bad' : ''}>${text}</td>`;
 }
 
 /**

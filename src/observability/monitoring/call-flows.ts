@@ -41,8 +41,8 @@ interface CallOrigin {
   /** The share of the calls that came from outside the cluster. */
   readonly outsideShare: number;
   /**
-   * The share of the calls that were not made on behalf of another call. These are the calls from
-   * outside the cluster, and the calls from nodes that serve no calls themselves.
+   * The share of the calls that were not made on behalf of another call. Such a call comes from
+   * outside the cluster, or from a node that serves no calls itself.
    */
   readonly enteringShare: number;
 }

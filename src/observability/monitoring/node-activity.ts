@@ -9,7 +9,10 @@ export interface NodeActivity {
   readonly seconds: number;
   /** For how long no call that the node serves has ended. */
   readonly idleSeconds: number;
-  /** Whether the reports are too old to show. They then only explain the calls at other nodes. */
+  /**
+   * Whether the reports are too old to show. Old reports still tell which of the calls at other
+   * nodes came from this node.
+   */
   readonly isOutdated?: boolean;
   /** Whether parts of the reports were dropped to fit the size budget. */
   readonly isTruncated?: boolean;
