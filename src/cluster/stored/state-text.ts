@@ -37,16 +37,31 @@ export function toStateText(state: unknown): string {
     state.catch(() => undefined);
     throw new TypeError('Expected the function of update() to return the new state, got a promise: it cannot be async');
   }
-  return JSON.stringify(state, expectJson);
+  expectJson(state, '', []);
+  return JSON.stringify(state);
 }
 
-/** Refuses what JSON would silently change, such as a `Map`, a `Date` or `NaN`. */
-function expectJson(this: Record<string, unknown>, name: string, converted: unknown): unknown {
-  const value = this[name];
-  const isOmittedProperty = value === undefined && !Array.isArray(this);
-  if (isOmittedProperty || isJson(value)) return converted;
-  const place = name === '' ? 'the state' : `${describe(name)} in the state`;
-  throw new TypeError(`Expected ${place} to be plain JSON, got ${describeNonJson(value)}`);
+/**
+ * Refuses what JSON would silently change, such as a `Map`, a `Date` or `NaN`. The check is a pass
+ * of its own, because a replacer makes `JSON.stringify` several times slower.
+ */
+function expectJson(value: unknown, name: string | number, ancestors: object[]): void {
+  if (!isJson(value)) {
+    const place = name === '' ? 'the state' : `${describe(`${name}`)} in the state`;
+    throw new TypeError(`Expected ${place} to be plain JSON, got ${describeNonJson(value)}`);
+  }
+  // `JSON.stringify` refuses a cycle, and its error shows the path.
+  if (typeof value !== 'object' || value === null || ancestors.includes(value)) return;
+  ancestors.push(value);
+  if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) expectJson(value[index], index, ancestors);
+  } else {
+    for (const key of Object.keys(value)) {
+      const property = (value as Record<string, unknown>)[key];
+      if (property !== undefined) expectJson(property, key, ancestors);
+    }
+  }
+  ancestors.pop();
 }
 
 function isJson(value: unknown): boolean {

@@ -158,6 +158,22 @@ describe('the input of StoredState', () => {
     });
   }
 
+  it('cannot have a cycle, but can have one object in two places', async () => {
+    const { state } = setUp<unknown>();
+    const shared: unknown[] = [];
+    assert.deepEqual(await state.update('a', () => [shared, { shared }], signal), [[], { shared: [] }]);
+    shared.push({ shared });
+    const update = state.update('a', () => shared, signal);
+    await assert.rejects(update, { name: 'TypeError', message: /circular/ });
+  });
+
+  it('is refused with the name of the property or the index that is not JSON', async () => {
+    const { state } = setUp<unknown>();
+    const store = (value: unknown): Promise<unknown> => state.update('a', () => value, signal);
+    await assert.rejects(store([{ at: new Date(0) }]), /Expected "at" in the state to be plain JSON/);
+    await assert.rejects(store({ holes: new Array(1) }), /Expected "0" in the state to be plain JSON/);
+  });
+
   it('can be null, an object of another realm, or a text that UTF-8 cannot hold', async () => {
     const { state, database } = setUp<unknown>();
     await state.update('😀', () => [null, runInNewContext('({ a: 1, b: undefined })'), '\ud800\0'], signal);
