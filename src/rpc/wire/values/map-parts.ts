@@ -9,8 +9,15 @@ export const REMOVED: unique symbol = Symbol('removed');
 
 /** Maps the items of a list. Returns the list itself if no item changes. */
 export function mapItems(items: readonly unknown[], map: (item: unknown, index: number) => unknown): unknown {
-  const mapped = items.map(map);
-  return mapped.every((item, index) => Object.is(item, items[index])) ? items : mapped;
+  let copy: unknown[] | undefined;
+  for (let index = 0; index < items.length; index++) {
+    const item = items[index];
+    const mapped = map(item, index);
+    if (Object.is(mapped, item)) continue;
+    copy ??= items.slice();
+    copy[index] = mapped;
+  }
+  return copy ?? items;
 }
 
 /** Maps the properties of an object. Returns the object itself if no property changes. */
@@ -25,9 +32,22 @@ export function mapProperties(
     const item = record[key];
     const mapped = map(item, key);
     if (copy === undefined && Object.is(mapped, item)) continue;
-    copy ??= Object.fromEntries(keys.slice(0, keys.indexOf(key)).map((earlier) => [earlier, record[earlier]]));
+    copy ??= copyPropertiesBefore(key, record, keys);
     if (mapped === REMOVED) onRemoved?.(key);
     else setEntry(copy, key, mapped);
   }
   return copy ?? record;
+}
+
+function copyPropertiesBefore(
+  endKey: string,
+  record: Readonly<Record<string, unknown>>,
+  keys: readonly string[],
+): Record<string, unknown> {
+  const copy: Record<string, unknown> = {};
+  for (const key of keys) {
+    if (key === endKey) break;
+    setEntry(copy, key, record[key]);
+  }
+  return copy;
 }
