@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { joinCluster } from '../../../src/cluster.ts';
 import { batched, Client, defineService, intercept, Server } from '../../../src/index.ts';
-import { withJobId } from '../../../src/rpc/identity.ts';
+import { receivedTenant, receivedUser, withIdentity, withJobId } from '../../../src/rpc/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const method = { input: z.unknown(), output: z.unknown() };
@@ -174,6 +174,26 @@ describe('a caller without a verified certificate', () => {
     const client = service.client(new Client('server:1', { runtime: network.host('caller') }));
     return (options) => network.run(client.who(0, options));
   }
+});
+
+describe('a received tenant or user', () => {
+  it('keeps its bytes when another one is decoded', () => {
+    const userOf = (byte) => ({ key: new Uint8Array(500).fill(byte), scores: Float32Array.of(byte) });
+    const users = [1, 2].map((byte) => receivedUser(withIdentity({}, { user: userOf(byte) })));
+    assert.deepEqual(users, [userOf(1), userOf(2)]);
+  });
+
+  it('is not completed by the bytes of an earlier one', () => {
+    const metadata = withIdentity({}, { user: ada });
+    assert.deepEqual(receivedUser(metadata), ada);
+    assert.throws(() => receivedUser({ 'rpcnet-user': metadata['rpcnet-user'].slice(0, -1) }), /is malformed/);
+  });
+
+  it('is a digest if the name of the tenant has few characters but more than 256 bytes', () => {
+    const nameOf = (tenant) => receivedTenant(withIdentity({}, { tenant }));
+    assert.equal(nameOf('€'.repeat(85)), '€'.repeat(85));
+    assert.match(nameOf('€'.repeat(86)), /^sha256:/);
+  });
 });
 
 async function start(kind, interceptors = [], who = (context) => [context.tenant, context.user]) {
