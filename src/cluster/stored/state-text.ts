@@ -50,8 +50,10 @@ function expectJson(value: unknown, name: string | number, ancestors: object[]):
     const place = name === '' ? 'the state' : `${describe(`${name}`)} in the state`;
     throw new TypeError(`Expected ${place} to be plain JSON, got ${describeNonJson(value)}`);
   }
-  // `JSON.stringify` refuses a cycle, and its error shows the path.
-  if (typeof value !== 'object' || value === null || ancestors.includes(value)) return;
+  if (typeof value !== 'object' || value === null) return;
+  // At a cycle, `JSON.stringify` throws an error that shows the path. The check must not go on,
+  // because objects that all refer to each other have exponentially many paths.
+  if (ancestors.includes(value)) JSON.stringify(value);
   ancestors.push(value);
   if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index++) expectJson(value[index], index, ancestors);

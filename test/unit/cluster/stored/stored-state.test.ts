@@ -167,6 +167,20 @@ describe('the input of StoredState', () => {
     await assert.rejects(update, { name: 'TypeError', message: /circular/ });
   });
 
+  it('is refused at its first cycle, although it has countless others', async () => {
+    const { state } = setUp<unknown>();
+    const players: object[] = [];
+    let reads = 0;
+    const friends = (): object[] => {
+      assert.ok(++reads < 1_000, 'the check follows every path');
+      return [...players];
+    };
+    for (let id = 0; id < 20; id++)
+      players.push(Object.defineProperty({}, 'friends', { get: friends, enumerable: true }));
+    const update = state.update('a', () => players, signal);
+    await assert.rejects(update, { name: 'TypeError', message: /circular/ });
+  });
+
   it('is refused with the name of the property or the index that is not JSON', async () => {
     const { state } = setUp<unknown>();
     const store = (value: unknown): Promise<unknown> => state.update('a', () => value, signal);
