@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { joinCluster } from '../../../src/cluster.ts';
-import { batched, Client, defineService, intercept, Server } from '../../../src/index.ts';
+import { batched, Client, defineService, intercept, Server, stream } from '../../../src/index.ts';
 import { receivedTenant, receivedUser, withIdentity, withJobId } from '../../../src/rpc/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
@@ -104,6 +104,28 @@ for (const kind of ['a client', 'a pool', 'an intercepted client'])
       assert.deepEqual(await call('forward', { metadata }), [undefined, 'red']);
     });
   });
+
+describe('a subclass of Client', () => {
+  it('gets the user of a resumable stream as plain data', async () => {
+    const network = new TestNetwork();
+    const feed = defineService('Feed', { who: { input: z.unknown(), output: stream(z.unknown()) } });
+    const service = feed.implement({
+      async *who(_, { user }) {
+        yield user;
+      },
+    });
+    const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('server') });
+    await network.run(server.register(service).listen('server:1'));
+    class MarkingClient extends Client {
+      override stream(method, request, options) {
+        return super.stream(method, request, { ...options, user: { ...options.user, isMarked: true } });
+      }
+    }
+    const client = feed.client(new MarkingClient('server:1', { runtime: network.host('caller') }));
+    const { value } = await network.run(client.who(0, { user: ada, resume: () => 0 }).next());
+    assert.deepEqual(value, { ...ada, isMarked: true });
+  });
+});
 
 describe("a server's interceptor", () => {
   it("sees a job's id in the context, and not in the metadata", async () => {
