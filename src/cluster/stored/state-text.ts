@@ -43,7 +43,7 @@ export function toStateText(state: unknown): string {
 
 /**
  * Refuses what JSON would silently change, such as a `Map`, a `Date` or `NaN`. The check is a pass
- * of its own, because a replacer makes `JSON.stringify` several times slower.
+ * of its own, because a replacer makes `JSON.stringify` about twice as slow.
  */
 function expectJson(value: unknown, name: string | number, ancestors: object[]): void {
   if (!isJson(value)) {
