@@ -127,6 +127,13 @@ describe('a subclass of Client', () => {
   });
 });
 
+describe("a copy of a handler's context", () => {
+  it('keeps the user that the handler has checked', async () => {
+    const { call } = await start('a client', [], (context) => context.user && { ...context }.user);
+    assert.deepEqual(await call('who', { user: ada }), ada);
+  });
+});
+
 describe("a server's interceptor", () => {
   it("sees a job's id in the context, and not in the metadata", async () => {
     const report = () => async (call) => [call.context.jobId, Object.keys(call.metadata)];
