@@ -15,6 +15,12 @@ const RESTRICTED = codeBlocks(readDocument('docs/how-to/deployment.md'), 'sh').f
 );
 const NET_FLAG = Number.parseInt(process.versions.node, 10) >= 25 ? '--allow-net ' : '';
 
+/** On a busy machine, TLS would otherwise win the race although QUIC works. */
+function withLongHeadStart(program) {
+  const option = "server: { transport: (await import('rpcnet')).autoTransport({ headStartMs: 20_000 }) },";
+  return program.replace('joinCluster({', `joinCluster({ ${option}`);
+}
+
 describe('a pool on plain Node.js', { skip: !process.features.typescript && 'needs Node.js 22.18 or newer' }, () => {
   let project: ReadmeProject;
   before(async () => {
@@ -32,7 +38,7 @@ describe('a pool on plain Node.js', { skip: !process.features.typescript && 'nee
       (_, n) => ports[n - 1],
     );
     for (const [path, text] of Object.entries(printedFiles(section)))
-      await project.write(path, text.replaceAll(".js'", ".ts'"));
+      await project.write(path, withLongHeadStart(text.replaceAll(".js'", ".ts'")));
     await project.run(GENERATE);
     const workers = ports.map((port) => project.start(`RPCNET_LOG=debug exec ${command} ${port} 2>&1`));
     await workers[1].waitFor('transport=');
