@@ -31,7 +31,8 @@ answerCommands<NodeCommand>(async (command) => {
     ).workers.channel();
     return undefined;
   }
-  const node = await joinCluster({ identity, server, tags: { role: 'worker' }, services: [echoService(echoHandler)] });
+  const tags = { role: 'worker', kind: 'real' };
+  const node = await joinCluster({ identity, server, tags, services: [echoService(echoHandler)] });
   if (command.nodes > 1) listCopies(node, command.nodes);
   return node.server.address;
 });
@@ -47,11 +48,12 @@ async function callsPerSecond(inFlight: number, ms: number): Promise<number> {
   return (1_000 * count) / (performance.now() - startedAt);
 }
 
-/** Has a node list itself under many names, each with 500 bytes of tags. Its certificate fits them all. */
+/** Has a node list itself and its copies, which have other names and 500 bytes of tags each. */
 function listCopies({ server, cluster }: ClusterNode, count: number): void {
   const local = cluster.nodes()[0] as NodeInfo;
-  const tags = { ...local.tags, notes: 'x'.repeat(500) };
-  const nodes = Array.from({ length: count }, (_, index) => ({ ...local, nodeId: `worker-${index}`, tags }));
+  const tags = { ...local.tags, kind: 'copy', notes: 'x'.repeat(500) };
+  const copies = Array.from({ length: count - 1 }, (_, index) => ({ ...local, nodeId: `worker-${index}`, tags }));
+  const nodes = [local, ...copies];
   const service = new ViewService({
     server,
     viewStatus: cluster.viewStatus,

@@ -74,8 +74,9 @@ async function startWorker(
   return { worker, identity, seeds: [(await worker.ask({ kind: 'serve', identity, nodes })) as string] };
 }
 
+/** Calls the real worker, because a node refuses a call that is meant for one of its listed copies. */
 function echo({ workers }: Pool): Promise<unknown> {
-  return workers.channel().unary(echoMethods.echo, { data: new Uint8Array(64) });
+  return workers.channel('kind=real').unary(echoMethods.echo, { data: new Uint8Array(64) });
 }
 
 const WARM_UP_MS = 3_000;
