@@ -61,6 +61,22 @@ function restoreClassNames(file, { keepsColumns = false } = {}) {
 }
 
 /**
+ * esbuild declares everything with `var`, whose value V8 does not compile into the code. Names with
+ * a capital are never assigned again.
+ */
+function declareConstants(file) {
+  const isConstant = ({ name, initializer }) =>
+    ts.isIdentifier(name) && /^[A-Z]/.test(name.text) && initializer !== undefined;
+  return file.statements
+    .filter(
+      (statement) => ts.isVariableStatement(statement) && statement.declarationList.declarations.every(isConstant),
+    )
+    .map((statement) => statement.getFirstToken(file))
+    .filter((keyword) => keyword.kind === ts.SyntaxKind.VarKeyword)
+    .map((keyword) => replacement(file, keyword, 'const'));
+}
+
+/**
  * `import` runs all lazy getters of a built-in module, and `require` does not. That of
  * `rootCertificates` alone takes 200 KB of heap, and all together twice as much.
  */
@@ -166,6 +182,7 @@ function replacement(file, node, text) {
 }
 
 module.exports = {
+  declareConstants,
   dropSourceMapLink,
   keepClosuresYoung,
   prependToFunction,

@@ -67,6 +67,19 @@ describe('restoreClassNames', () => {
   });
 });
 
+describe('declareConstants', () => {
+  const rewritten = (code: string) => rewrite(code, [rewrites.declareConstants]);
+
+  it('declares top-level names with a capital as constants', () => {
+    assert.equal(rewritten('var LIMIT = 1;\nvar Client = class {};'), 'const LIMIT = 1;\nconst Client = class {};');
+  });
+
+  it('leaves other variables and strings alone', () => {
+    const code = 'var count = 0;\nvar Later;\nvar A = 1, b = 2;\nlog(`\nvar LIMIT = 1;`);';
+    assert.equal(rewritten(code), code);
+  });
+});
+
 describe('requireBuiltins', () => {
   const rewritten = (code: string) => rewrite(code, [rewrites.requireBuiltins]);
 
