@@ -70,7 +70,7 @@ describe('the built package', () => {
   ])
     it(`loads the cluster with ${entry} only if that is its entry`, () => {
       const sources = importsOf(entry).flatMap((name) => (name.startsWith(DIST) ? [readFileSync(name, 'utf8')] : []));
-      const hasCluster = sources.some((source) => /^var ClusterMembership = class/m.test(source));
+      const hasCluster = sources.some((source) => /^const ClusterMembership = class/m.test(source));
       assert.equal(hasCluster, entry === 'cluster.js');
     });
 
