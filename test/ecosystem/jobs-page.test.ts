@@ -52,7 +52,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     return page;
   }
 
-  async function list(query = ''): Promise<{ id: string; state: string; label: string }[]> {
+  async function list(query = ''): Promise<{ id: string; state: string; label: string; position?: number }[]> {
     return (await user.request.get(`${url}/api/list?${query}`)).json();
   }
 
@@ -244,8 +244,11 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await seeInAllTabs('new.txt', 'Number 21 in');
     await tabs[1].getByRole('button', { name: 'Cancel job-10.txt' }).click();
     await seeInAllTabs('job-10.txt', 'Cancelled');
+    // If the gateway took job-1 for the worker of the previous test, job-1 is now behind job-2.
+    const head = (await list()).find(({ position }) => position === 1);
+    assert.match(head.label, /^job-[12]\.txt$/);
     await start('worker', `SLOW_MS=${ENDLESS_MS}`);
-    await seeInAllTabs('job-1.txt', 'Running on worker-1');
+    await seeInAllTabs(head.label, 'Running on worker-1');
     await seeInAllTabs('new.txt', 'Number 19 in');
   });
 
