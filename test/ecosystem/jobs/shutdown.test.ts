@@ -132,12 +132,12 @@ describe('a closing process', TOGETHER, () => {
     const settings = JSON.stringify({ seed: scene.node.server.address, redis: scene.redis.url });
     const child = spawn(process.execPath, ['close-at-end-of-input.mjs', settings], { cwd: PROJECT });
     t.after(() => child.kill('SIGKILL'));
-    const waitingClient = async () => {
-      const clients = await scene.redis.use((client) => client.client('LIST'));
-      return /^id=(\d+) .*cmd=bzpopmin/mu.exec(clients)?.[1];
+    const killWaitingClient = async (client) => {
+      // BullMQ names this connection. The check of permissions also blocks, but on an unnamed one.
+      const id = /^id=(\d+) .* name=\S+ .* flags=b .* cmd=bzpopmin/mu.exec(await client.client('LIST'))?.[1];
+      return id === undefined ? 0 : client.client('KILL', 'ID', id);
     };
-    await until(async () => (await waitingClient()) !== undefined);
-    await scene.redis.use(async (client) => client.client('KILL', 'ID', await waitingClient()));
+    await until(() => scene.redis.use(killWaitingClient), 1);
     child.stdin.end();
     await until(() => child.exitCode, 0);
   });
