@@ -6,9 +6,10 @@ import { VERSION } from '../../base/util/version.ts';
 import { reportMethod, settingsMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
 import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { problemsIn } from '../cluster-text.ts';
+import { activeNodeIds, askEach, type ClusterFlags, expectNodes, operatorCommand } from '../operator-command.ts';
 import { jsonText, lineText } from '../screen.ts';
 import { cannotWrite } from './certs.ts';
-import { activeNodeIds, askEach, type ClusterFlags, checkNode, expectNodes, operatorCommand } from './cluster.ts';
+import { checkNode } from './cluster.ts';
 
 interface DebugFlags extends ClusterFlags {
   readonly out: string;

@@ -3,7 +3,6 @@ import type { Command } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { tapMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
 import type { TappedCall } from '../../rpc/meters/call-tap.ts';
-import { jsonText, lineText, paintForOutput } from '../screen.ts';
 import {
   activeNodeIds,
   askEach,
@@ -12,7 +11,8 @@ import {
   type Operator,
   operatorCommand,
   readCount,
-} from './cluster.ts';
+} from '../operator-command.ts';
+import { jsonText, lineText, paintForOutput } from '../screen.ts';
 
 interface TapFlags extends ClusterFlags {
   readonly method?: string;
