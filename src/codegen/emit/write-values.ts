@@ -1,15 +1,9 @@
+import { isTypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import {
-  isTypedArrayName,
-  TYPED_ARRAY_NAMES,
-  type TypedArrayName,
-} from '../../rpc/wire/type-layout/typed-array-names.ts';
-import {
-  type BareType,
   codecFields,
   effectiveLimits,
   type Field,
   isDescribedBody,
-  type LimitedModel,
   type Limits,
   partsOf,
   type Scalar,
@@ -22,7 +16,9 @@ import {
 } from '../model.ts';
 import { literalText, propertyAccess, propertyKey, quote, SCALAR_TEXTS } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
+import { limitChecks } from './limit-checks.ts';
 import { DESCRIBED_TYPES, LocalNames } from './names.ts';
+import { SCALAR_CALLS } from './scalar-calls.ts';
 
 /**
  * The context for emitting code that writes one value: the variable that holds it, and the path by
@@ -511,184 +507,4 @@ const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expect
   tuple: ['isList', 'an array'],
   set: ['isSet', 'a Set'],
   map: ['isMap', 'a Map'],
-};
-
-/**
- * One check of a limit: an expression that is true if the value violates the limit, and a
- * description of the limit for the error message.
- */
-export interface LimitCheck {
-  readonly isOutside: string;
-  readonly expected: string;
-}
-
-/** The context for emitting the limit checks of one value. */
-interface LimitPlace {
-  readonly local: string;
-  /** The name from which the constant for a pattern is derived. */
-  readonly hint: string;
-  /** Whether `local` holds the size of the value instead of the value itself. */
-  readonly isCount?: boolean;
-}
-
-/**
- * Returns the checks for a value with limits, including the limits of its aliases. Patterns are
- * checked last, because they are slow and the length limits reject long text first.
- */
-export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
-  const bareType = withoutLimits(type);
-  const limitLayers = effectiveLimits(type);
-  return [
-    ...limitLayers.flatMap((limits) => rangeChecks(bareType, limits, place)),
-    ...limitLayers.flatMap((limits) => lengthChecks(file, bareType, { ...place, limits })),
-    ...limitLayers.flatMap(({ pattern }) => (pattern === undefined ? [] : [patternCheck(file, pattern, place)])),
-  ];
-}
-
-function rangeChecks(bareType: BareType, { min, max }: Limits, { local }: LimitPlace): readonly LimitCheck[] {
-  if (min === undefined && max === undefined) return [];
-  const isBigint =
-    bareType.kind === 'scalar' && bareType.scalar !== 'json' && SCALAR_TEXTS[bareType.scalar] === 'bigint';
-  // A float32 is rounded when it is sent, which can move a value at the limit just outside of it.
-  // So the bounds are widened to include their rounded values.
-  const roundToType = bareType.kind === 'scalar' && bareType.scalar === 'float32' ? Math.fround : Number;
-  const inRangeTests = [
-    ...(min === undefined ? [] : [`${local} >= ${Math.min(min, roundToType(min))}`]),
-    ...(max === undefined ? [] : [`${local} <= ${Math.max(max, roundToType(max))}`]),
-  ];
-  const outOfRangeTest = `!(${inRangeTests.map((test) => (isBigint ? `${test}n` : test)).join(' && ')})`;
-  const rangeText = min !== undefined && max !== undefined ? `from ${min} to ${max}` : `of ${boundText(min, max)}`;
-  return [{ isOutside: outOfRangeTest, expected: `${isBigint ? 'a bigint' : 'a number'} ${rangeText}` }];
-}
-
-function lengthChecks(
-  file: FileWriter,
-  bareType: BareType,
-  place: LimitPlace & { readonly limits: Limits },
-): readonly LimitCheck[] {
-  const { local, isCount = false } = place;
-  const { minLength, maxLength } = place.limits;
-  if (minLength === undefined && maxLength === undefined) return [];
-  const [sizeProperty, sizeUnit] = SIZE_PROPERTIES[bareType.kind === 'scalar' ? bareType.scalar : bareType.kind] ?? [
-    'length',
-    'items',
-  ];
-  const sizeExpression = isCount
-    ? local
-    : bareType.kind === 'record'
-      ? `Object.keys(${local}).length`
-      : `${local}.${sizeProperty}`;
-  const isText = bareType.kind === 'scalar' && bareType.scalar === 'string';
-  const outOfRangeTests = [
-    minLength === undefined
-      ? ''
-      : isText
-        ? file.call('isShorterThan', local, minLength)
-        : `${sizeExpression} < ${minLength}`,
-    maxLength === undefined
-      ? ''
-      : isText
-        ? file.call('isLongerThan', local, maxLength)
-        : `${sizeExpression} > ${maxLength}`,
-  ];
-  const rangeText =
-    minLength !== undefined && maxLength !== undefined
-      ? `from ${minLength} to ${maxLength}`
-      : boundText(minLength, maxLength);
-  const expectedText = `${minLength === maxLength ? `exactly ${minLength}` : rangeText} ${sizeUnit}`;
-  return [{ isOutside: outOfRangeTests.filter((test) => test !== '').join(' || '), expected: expectedText }];
-}
-
-function patternCheck(file: FileWriter, pattern: string, { local, hint }: LimitPlace): LimitCheck {
-  return {
-    isOutside: `!${file.constants.pattern(pattern, hint)}.test(${local})`,
-    expected: `text that matches ${new RegExp(pattern, 'u')}`,
-  };
-}
-
-function boundText(min: number | undefined, max: number | undefined): string {
-  return max === undefined ? `at least ${min}` : `at most ${max}`;
-}
-
-/** For each kind of type, the property that holds its length, and the unit for error messages. */
-const SIZE_PROPERTIES: Readonly<Record<string, readonly [property: string, unit: string]>> = {
-  string: ['length', 'characters'],
-  bytes: ['length', 'bytes'],
-  list: ['length', 'items'],
-  set: ['size', 'items'],
-  map: ['size', 'entries'],
-  record: ['length', 'entries'],
-};
-
-/**
- * How generated code handles a scalar: the library functions that write and read it, its
- * description for error messages, and its minimum size on the wire.
- */
-interface ScalarCalls {
-  readonly write: string;
-  readonly read: string;
-  /**
-   * An extra last argument for functions that serve several scalars: the maximum value of an
-   * integer type, or the class name of a typed array.
-   */
-  readonly argument?: number | string;
-  readonly expected: string;
-  readonly minBytes: number;
-}
-
-function signedIntegerCalls(bits: number): ScalarCalls {
-  const maxValue = 2 ** (bits - 1) - 1;
-  return {
-    write: 'writeSigned',
-    read: 'readSigned',
-    argument: maxValue,
-    expected: `an integer from ${-maxValue - 1} to ${maxValue}`,
-    minBytes: 1,
-  };
-}
-
-function unsignedIntegerCalls(bits: number): ScalarCalls {
-  const maxValue = 2 ** bits - 1;
-  return {
-    write: 'writeUnsigned',
-    read: 'readUnsigned',
-    argument: maxValue,
-    expected: `an integer from 0 to ${maxValue}`,
-    minBytes: 1,
-  };
-}
-
-function typedArrayCalls(name: TypedArrayName): ScalarCalls {
-  return {
-    write: 'writeTypedArray',
-    read: 'readTypedArray',
-    argument: quote(name),
-    expected: `an instance of ${name}`,
-    minBytes: 1,
-  };
-}
-
-/** The library functions for each scalar type. */
-export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
-  string: { write: 'writeText', read: 'readText', expected: 'a string', minBytes: 1 },
-  number: { write: 'writeNumber', read: 'readNumber', expected: 'a number', minBytes: 8 },
-  boolean: { write: 'writeBoolean', read: 'readBoolean', expected: 'a boolean', minBytes: 1 },
-  bytes: { write: 'writeBytes', read: 'readBytes', expected: 'a Uint8Array', minBytes: 1 },
-  date: { write: 'writeDate', read: 'readDate', expected: 'a valid Date', minBytes: 8 },
-  bigint: { write: 'writeBigint', read: 'readBigint', expected: 'a bigint', minBytes: 1 },
-  null: { write: 'writeNull', read: 'readNull', expected: 'null', minBytes: 1 },
-  int8: signedIntegerCalls(8),
-  int16: signedIntegerCalls(16),
-  int32: signedIntegerCalls(32),
-  uint8: unsignedIntegerCalls(8),
-  uint16: unsignedIntegerCalls(16),
-  uint32: unsignedIntegerCalls(32),
-  float32: { write: 'writeFloat32', read: 'readFloat32', expected: 'a number in the range of float32', minBytes: 4 },
-  int64: { write: 'writeInt64', read: 'readInt64', expected: 'a bigint from -2^63 to 2^63 - 1', minBytes: 8 },
-  uint64: { write: 'writeUint64', read: 'readUint64', expected: 'a bigint from 0 to 2^64 - 1', minBytes: 8 },
-  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArrayCalls(name)])) as Record<
-    TypedArrayName,
-    ScalarCalls
-  >),
-  json: { write: 'writeJson', read: 'readJson', expected: 'a JSON value', minBytes: 1 },
 };
