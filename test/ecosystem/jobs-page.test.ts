@@ -244,7 +244,8 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await seeInAllTabs('new.txt', 'Number 21 in');
     await tabs[1].getByRole('button', { name: 'Cancel job-10.txt' }).click();
     await seeInAllTabs('job-10.txt', 'Cancelled');
-    // If the gateway took job-1 for the worker of the previous test, job-1 is now behind job-2.
+    // The gateway may have tried to send job-1 to the previous test's worker, which has ended.
+    // In that case, job-1 has gone back into the queue behind job-2.
     const head = (await list()).find(({ position }) => position === 1);
     assert.match(head.label, /^job-[12]\.txt$/);
     await start('worker', `SLOW_MS=${ENDLESS_MS}`);
