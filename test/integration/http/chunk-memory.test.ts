@@ -9,7 +9,7 @@ import { sendResponse } from '../../../src/gateways/http/send-response.ts';
 import { StreamScheduler } from '../../../src/gateways/http/stream-scheduler.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, stream } from '../../../src/index.ts';
-import { garbageCollector } from '../../support/collect-garbage.ts';
+import { isCollected } from '../../support/collect-garbage.ts';
 
 const Bytes = stream(z.instanceof(Uint8Array));
 const files = defineService('Files', {
@@ -71,8 +71,7 @@ describe('an event of a streamed response', () => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     t.after(() => server.close().closeAllConnections());
     assert.equal(await (await fetch(`http://127.0.0.1:${server.address().port}`)).text(), 'x'.repeat(20_000));
-    garbageCollector()();
-    assert.equal(event.deref(), undefined);
+    assert.ok(await isCollected(event));
     assert.equal((await read).done, false);
   });
 });

@@ -7,7 +7,7 @@ import { eventStream } from '../../../src/gateways/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { garbageCollector } from '../../support/collect-garbage.ts';
+import { isCollected } from '../../support/collect-garbage.ts';
 
 describe('streams of a gateway whose clients do not read', () => {
   it('let other calls go on, and receive no large item ahead', async () => {
@@ -66,9 +66,7 @@ describe('a stream of a gateway that waits for its next item', () => {
     });
     const last = await events.next().then(({ value }) => new WeakRef(value as Uint8Array));
     void events.next();
-    await new Promise(setImmediate);
-    garbageCollector()();
-    assert.equal(last.deref(), undefined);
+    assert.ok(await isCollected(last));
     void events.return();
   });
 
@@ -93,9 +91,7 @@ describe('a stream of a gateway that waits for its next item', () => {
     const first = await open({});
     const [, id = ''] = /^id: (.*)/.exec(Buffer.from((await network.run(first.read())).value ?? '').toString()) ?? [];
     const second = await open({ 'last-event-id': id });
-    await new Promise(setImmediate);
-    garbageCollector()();
-    assert.equal((last ?? assert.fail()).deref(), undefined);
+    assert.ok(await isCollected(last ?? assert.fail()));
     await Promise.all([first.cancel(), second.cancel()]);
   });
 });

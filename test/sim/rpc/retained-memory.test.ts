@@ -7,7 +7,7 @@ import { Client, type ClientOptions, type Interceptor, Server, type ServerOption
 import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { garbageCollector } from '../../support/collect-garbage.ts';
+import { isCollected } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {
   it('does not keep a message that was read while its stream waits for the next', async () => {
@@ -29,8 +29,7 @@ describe('the memory of a client without a certificate', () => {
     await network.advance(100);
     gate.resolve();
     await network.advance(100);
-    garbageCollector()();
-    assert.ok(memory && !memory.deref(), 'the message is kept');
+    assert.ok(memory && (await isCollected(memory)), 'the message is kept');
   });
 
   for (const [what, decode, bytes] of [
@@ -81,8 +80,7 @@ describe('the memory of a client without a certificate', () => {
       serve(method, () => ({ [Symbol.iterator]: () => ({ next }) }));
       client.stream(method, EMPTY);
       await network.advance(100);
-      garbageCollector()();
-      assert.ok(latest && !latest.deref(), 'the item is kept');
+      assert.ok(latest && (await isCollected(latest)), 'the item is kept');
     });
   }
 

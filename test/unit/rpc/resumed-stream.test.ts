@@ -8,7 +8,7 @@ import { resumedStream } from '../../../src/rpc/client/resumed-stream.ts';
 import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { garbageCollector } from '../../support/collect-garbage.ts';
+import { isCollected } from '../../support/collect-garbage.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('a stream of a cluster client', () => {
@@ -32,9 +32,7 @@ describe('a stream of a cluster client', () => {
       for (let more = 1; more < count; more++) await read();
       void items.next();
       await network.advance(100);
-      await new Promise(setImmediate);
-      garbageCollector()();
-      assert.equal(first.deref(), undefined);
+      assert.ok(await isCollected(first));
       await network.run(Promise.resolve(items.return?.()));
     });
   }

@@ -2,13 +2,12 @@ import assert from 'node:assert/strict';
 import { createInterface } from 'node:readline';
 import { PassThrough, Readable } from 'node:stream';
 import { describe, it } from 'node:test';
-import { setImmediate } from 'node:timers/promises';
 import { z } from 'zod';
 import { createPool, joinCluster } from '../../../src/cluster.ts';
 import { Client, defineService, intercept, RpcError, stream } from '../../../src/index.ts';
 import { followCall } from '../../../src/observability/opentelemetry/follow-call.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { garbageCollector } from '../../support/collect-garbage.ts';
+import { isCollected } from '../../support/collect-garbage.ts';
 
 const rows = stream(z.string());
 const Store = defineService('Store', {
@@ -338,9 +337,7 @@ for (const via of ['a client', 'a pool'])
       };
       assert.equal(await send('put', document), 5);
       await network.advance(60_000);
-      await setImmediate();
-      garbageCollector()();
-      assert.equal(iterators[0].deref(), undefined);
+      assert.ok(await isCollected(iterators[0]));
       assert.equal(await send('put', document), 5);
     });
 

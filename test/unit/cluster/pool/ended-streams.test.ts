@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { describe, it } from 'node:test';
-import { setImmediate } from 'node:timers/promises';
 import { waitFor } from '../../../../src/base/util/wait.ts';
 import { hostOf } from '../../../../src/cluster/pool/pool-host.ts';
 import {
@@ -14,7 +13,7 @@ import {
   rawMethod,
   type StreamOptions,
 } from '../../../../src/index.ts';
-import { garbageCollector } from '../../../support/collect-garbage.ts';
+import { isCollected } from '../../../support/collect-garbage.ts';
 import { Cache, Mesh } from '../../../support/mesh.ts';
 
 const echo = rawMethod('Feed.echo');
@@ -86,9 +85,7 @@ describe('a stream that its reader has dropped', () => {
     };
     const request = await peek();
     await mesh.network.advance(5_000);
-    const collect = garbageCollector();
-    for (let round = 0; round < 3; round++) await setImmediate(collect());
-    assert.deepEqual([request.deref(), signal.aborted], [undefined, false]);
+    assert.deepEqual([await isCollected(request), signal.aborted], [true, false]);
   });
 
   for (const [when, abortMs] of Object.entries({ before: 500, during: 3_000 }))

@@ -6,7 +6,7 @@ import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
 import { type AnyMethod, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { FuzzCall } from '../../../fuzz/fuzz-calls.ts';
 import { CallPair, helloFrame, requestFrame } from '../../../support/call-pair.ts';
-import { garbageCollector } from '../../../support/collect-garbage.ts';
+import { isCollected } from '../../../support/collect-garbage.ts';
 
 const echo = rawMethod('T.echo');
 const feed = rawMethod('T.feed', 'serverStreaming');
@@ -60,9 +60,7 @@ describe('a lane that has nothing more to send keeps no large buffer', () => {
     const large = new WeakRef(out.writer.buffer.buffer);
     out.writer.position = 0;
     out.release();
-    await new Promise(setImmediate);
-    garbageCollector()();
-    assert.deepEqual([large.deref()?.byteLength, out.pendingBytes], [undefined, 0]);
+    assert.deepEqual([await isCollected(large), out.pendingBytes], [true, 0]);
   });
 });
 
