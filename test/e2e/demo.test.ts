@@ -147,9 +147,22 @@ describe('the output of the demo', () => {
     assert.equal(status, 0, stdout + stderr);
     assert.ok(stdout.trimEnd().split('\n').length <= 70, stdout);
     assert.match(stdout, /npm run demo -- --verbose/);
-    assert.match(stdout, /▶ killing .*Worker failed: .*✅ Task \S+ completed.*▶ stopping worker-.*Results:/s);
+    // The kill can come between two tasks. No call fails then, so the client prints no warning.
+    assert.match(
+      stdout,
+      /▶ killing .*client {3}│ 🔄 returning to director.*✅ Task \S+ completed.*▶ starting .*▶ stopping worker-.*Results:/s,
+    );
     assert.match(stdout, /💀 Node worker-[ab] failed/);
     assert.equal(stdout.match(/^✅ .*\(expected: /gm)?.length, 9);
+  });
+
+  test("the short output includes a client's warning about a failed worker", () => {
+    const printed: string[] = [];
+    const print = (text: string): void => void printed.push(text);
+    const output = new DemoOutput({ verbose: false, colors: false, console: { log: print, error: print } });
+    output.addLine('client', '📤 Sending task: task-17', 'stdout');
+    output.addLine('client', '⚠️  Worker failed: The connection ended - returning to director', 'stdout');
+    assert.deepEqual(printed, ['client   │ ⚠️  Worker failed: The connection ended - returning to director']);
   });
 
   // The client refuses this setting, so the demo fails as soon as it has started the clients.

@@ -110,6 +110,24 @@ test('a stream whose worker is killed goes on with another one from the next tok
   }
 });
 
+test('a task whose worker is killed is reported, and is then completed by another worker', async () => {
+  const tutorial = await Tutorial.create();
+  try {
+    const director = await tutorial.startDirector();
+    // This worker never finishes the task, so the kill always interrupts a call.
+    const worker = await tutorial.startWorker('worker-a', { TASK_DURATION_MS: '600000' });
+    const client = tutorial.start('client.ts', { TASK_COUNT: '1', WORKER_SILENCE_MS: '10000' });
+    await worker.waitForLine(/Processing task: task-1/);
+    await tutorial.startWorker('worker-b');
+    await director.waitForLine(/status: 2 workers/);
+    worker.kill('SIGKILL');
+    assert.equal(await endOf(client), 0);
+    assert.match(textsOf(client).join('\n'), /⚠️ {2}Worker failed: .*✅ Task task-1 completed by worker: worker-b/s);
+  } finally {
+    await tutorial.close();
+  }
+});
+
 const RESUMED = /^🔄 returning to director for new worker assignment$/;
 
 function longestPause(lines: readonly PrintedLine[]): number {
