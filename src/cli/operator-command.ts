@@ -1,6 +1,7 @@
 import { Command, InvalidArgumentError } from 'commander';
 import { RpcError } from '../base/errors/rpc-error.ts';
 import type { ClusterStatus } from '../cluster/admin/admin-protocol.ts';
+import { isActive } from '../cluster/swim/node-info.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
@@ -18,8 +19,8 @@ export interface Operator {
   readonly client: Client;
   readonly options: CallOptions;
   /**
-   * The options for calls that change the cluster. They identify the caller as the wildcard node
-   * `*`.
+   * The options for calls that change the cluster. These options identify the caller as the
+   * wildcard node `*`.
    */
   readonly changing: CallOptions;
   readonly identity: ClientOptions;
@@ -58,7 +59,7 @@ export function operatorCommand<TFlags extends ClusterFlags>(
 
 /** Returns the ids of the alive and suspect nodes, which are the nodes that may respond. */
 export function activeNodeIds({ nodes }: ClusterStatus): readonly string[] {
-  return nodes.filter(({ state }) => state === 'alive' || state === 'suspect').map(({ nodeId }) => nodeId);
+  return nodes.filter(({ state }) => isActive(state)).map(({ nodeId }) => nodeId);
 }
 
 /** Calls `ask` for each node, a few at a time. The results are in the order of `nodes`. */
@@ -67,10 +68,12 @@ export async function askEach<TNode, T>(
   ask: (node: TNode) => Promise<T>,
 ): Promise<readonly T[]> {
   const responses: T[] = [];
-  const pendingNodes = [...nodes.entries()];
+  // The concurrent loops share this iterator, so each node is asked once.
+  const pendingNodes = nodes.entries();
   const askNextNodes = async (): Promise<void> => {
-    for (let nextNode = pendingNodes.shift(); nextNode !== undefined; nextNode = pendingNodes.shift())
-      responses[nextNode[0]] = await ask(nextNode[1]);
+    for (const [index, node] of pendingNodes) {
+      responses[index] = await ask(node);
+    }
   };
   await Promise.all(Array.from({ length: MAX_CONCURRENT_QUERIES }, askNextNodes));
   return responses;

@@ -96,7 +96,8 @@ export function forgetCommand(): Command {
         failures.set(node.nodeId, RpcError.from(thrown).message);
       }
     });
-    const [forgotten, confirmed] = [[...forgottenIds].sort(), activeNodes.length - failures.size];
+    const forgotten = [...forgottenIds].sort();
+    const confirmed = activeNodes.length - failures.size;
     const summary = `Forgot ${forgotten.join(', ') || 'no node'}: ${confirmed} of ${activeNodes.length} nodes confirmed`;
     console.log(flags.json ? jsonText({ forgotten, confirmed, unreached: [...failures.keys()] }) : lineText(summary));
     for (const [nodeId, message] of failures) console.error(lineText(`not confirmed by ${nodeId}: ${message}`));
