@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { z } from 'zod';
-import { frozenCopy } from '../../../../src/gateways/http/frozen-request.ts';
+import { WatchedRequest } from '../../../../src/gateways/http/watched-request.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { defineService, stream } from '../../../../src/index.ts';
 import { computeMethods } from '../../../golden/codegen/generated/compute/codec.ts';
@@ -15,15 +15,17 @@ const orders = defineService('Orders', {
   add: { input: [input, stream(bytes)] },
 });
 
-const ADVICE = /Its request is frozen, because a change would not reach the handler: read context\.tenant/;
+const ADVICE = /in its request, but the change would not reach the handler: read context\.tenant/;
 
 describe("a route's change to the request of a defineService method", () => {
-  for (const [what, change] of Object.entries({
-    'sets a field': (request) => Object.assign(request, { owner: 'own' }),
-    'adds a field': (request) => Object.assign(request, { isAdmin: false }),
-    'deletes a field': (request) => delete request.owner,
-    'sorts a list': (request) => request.tags.sort(),
-  }))
+  for (const [what, change, named] of [
+    ['sets a field', (request) => Object.assign(request, { owner: 'own' }), /property \W+owner/],
+    ['sets a field outside strict mode', new Function('request', "request.owner = 'own'"), /property \W+owner/],
+    ['adds a field', (request) => Object.assign(request, { isAdmin: false }), /property \W+isAdmin/],
+    ['deletes a field', (request) => delete request.owner, /property \W+owner/],
+    ['sorts a list', (request) => request.tags.sort(), /changed a list/],
+    ['extends a list', (request) => request.tags.push('c'), /changed a list/],
+  ])
     it(`causes 500 and a log line with advice if it ${what}`, async (t) => {
       const { gateway, send, logs, owners } = start(t);
       gateway.route('/list', orders.methods.list, ({ request }) => {
@@ -33,7 +35,7 @@ describe("a route's change to the request of a defineService method", () => {
       assert.equal((await send('/list?owner=other')).status, 500);
       assert.deepEqual(owners, []);
       assert.match(logs.join(), ADVICE);
-      assert.match(logs.join(), /frozen-request\.test/);
+      assert.match(logs.join(), named);
     });
 
   it('fails in the function download, and for an upload', async (t) => {
@@ -53,6 +55,34 @@ describe("a route's change to the request of a defineService method", () => {
     const headers = { 'last-event-id': firstIdIn(await (await send('/watch?owner=first')).text()) };
     assert.equal((await send('/watch?owner=first', { headers })).status, 500);
     assert.deepEqual(owners, ['first']);
+  });
+
+  it('may mask a secret for a moment, as a logger does outside strict mode', async (t) => {
+    const { gateway, send, owners } = start(t);
+    const toMaskedJson = new Function(
+      'request',
+      `const { owner, absent } = request;
+      request.owner = '[Redacted]';
+      const json = JSON.stringify(request);
+      Object.assign(request, { owner, absent });
+      return json;`,
+    );
+    const lines: string[] = [];
+    gateway.route('/list', orders.methods.list, ({ request }) => {
+      lines.push(toMaskedJson(request));
+      return {};
+    });
+    assert.equal((await send('/list?owner=secret')).status, 200);
+    assert.deepEqual([JSON.parse(lines[0]).owner, owners], ['[Redacted]', ['secret']]);
+  });
+
+  it('may mark the request with a property that is not enumerable', async (t) => {
+    const { gateway, send } = start(t);
+    gateway.route('/list', orders.methods.list, ({ request }) => {
+      Object.defineProperty(request, 'subjectType', { value: 'Order' });
+      return {};
+    });
+    assert.equal((await send('/list?owner=other')).status, 200);
   });
 
   it('is not blamed for another TypeError', async (t) => {
@@ -85,24 +115,47 @@ describe("a route's change to the request of a generated method", () => {
   });
 });
 
-describe('the frozen copy of a request', () => {
-  it('equals the request, which stays changeable', () => {
+describe('the watched copy of a request', () => {
+  it('equals the request', () => {
     const request = {
       list: [{ 7: 'a' }, null],
       bare: Object.create(null),
       odd: JSON.parse('{"__proto__":{"a":1}}'),
       others: [new Date(0), new Set([1]), Uint8Array.of(1), new URL('http://a/')],
     };
-    const copy = frozenCopy(request);
-    assert.deepEqual(copy, request);
-    assert.ok([copy, copy.list, copy.list[0], copy.bare, copy.odd].every(Object.isFrozen));
-    assert.ok(![request, request.list, request.list[0], ...request.others].some(Object.isFrozen));
+    const watched = new WatchedRequest(request);
+    assert.deepEqual(watched.copy, request);
+    assert.doesNotThrow(() => watched.expectUnchanged());
+  });
+
+  it('ignores a change to the original, and reads its getters once', () => {
+    let readCount = 0;
+    const request = {
+      shared: { count: 1 },
+      get now() {
+        return ++readCount;
+      },
+    };
+    const watched = new WatchedRequest(request);
+    request.shared.count++;
+    watched.expectUnchanged();
+    assert.deepEqual([watched.copy, readCount], [{ shared: { count: 1 }, now: 1 }, 1]);
+  });
+
+  it('notices a new property in place of one without a value, and shows no value', () => {
+    const watched = new WatchedRequest({ rows: [{ note: undefined }] });
+    delete watched.copy.rows[0].note;
+    watched.copy.rows[0].password = 'secret';
+    assert.throws(
+      () => watched.expectUnchanged(),
+      ({ message }) => message.includes('the property "password"') && !message.includes('secret'),
+    );
   });
 
   it('keeps cycles, and copies a shared object once', () => {
     const shop = { branches: [] };
     shop.branches.push(shop, shop);
-    const copy = frozenCopy(shop);
+    const { copy } = new WatchedRequest(shop);
     assert.notEqual(copy, shop);
     assert.ok(copy.branches.every((branch) => branch === copy));
   });
