@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { z } from 'zod';
 import type { OwnersListener } from '../../../../src/cluster/pool/key-owners.ts';
+import { defineService, stream } from '../../../../src/index.ts';
 import { RoomsCluster } from '../../../support/rooms.ts';
 
 describe('a listener of onOwnersChange with a second parameter', () => {
@@ -27,92 +29,135 @@ describe('a listener of onOwnersChange with a second parameter', () => {
   });
 });
 
-describe('before a worker gains keys', () => {
-  /** Starts two workers, and gives `a` a listener that drops the copies of other workers' keys. */
-  async function start(afterDrop: (droppedCount: number) => unknown = () => {}) {
-    const rooms = await RoomsCluster.start('ab');
-    const owners = await rooms.run(rooms.writeAll());
+describe('the repeated runs of a listener', () => {
+  const keyed = { input: z.object({ key: z.string() }), ownerOf: 'key' };
+  const Cache = defineService('Cache', {
+    read: keyed,
+    watch: { ...keyed, output: stream(z.int()) },
+    upload: { input: stream(z.string()) },
+  });
+
+  /**
+   * Starts the worker `a`, whose listener drops the copies of other workers' keys. Its streams and
+   * uploads store their key only after `lateMs`.
+   */
+  async function start({ lateMs = 0, isAsync = false } = {}) {
+    const rooms = await RoomsCluster.start('');
     const copies = new Set<string>();
-    const listener: OwnersListener = (ownerOf) => {
-      const lostKeys = [...copies].filter((key) => ownerOf(key)?.nodeId !== 'a');
-      for (const key of lostKeys) copies.delete(key);
-      return afterDrop(lostKeys.length);
+    const runs: { at: number; ownKeys: string[] }[] = [];
+    const store = (key: string) => rooms.sleep(lateMs).then(() => copies.add(key));
+    const service = Cache.implement({
+      read() {},
+      async *watch({ key }) {
+        await store(key);
+        yield 1;
+      },
+      async upload(keys) {
+        for await (const key of keys) await store(key);
+      },
+    });
+    const drop: OwnersListener = (ownerOf) => {
+      const ownKeys = rooms.keys.filter((key) => ownerOf(key)?.nodeId === 'a');
+      runs.push({ at: rooms.now, ownKeys });
+      for (const key of copies) if (!ownKeys.includes(key)) copies.delete(key);
     };
-    const unsubscribe = rooms.nodes.get('a').workers.onOwnersChange('Rooms', listener);
+    const listener: OwnersListener = isAsync ? async (ownerOf) => drop(ownerOf) : drop;
+    const join = (nodeId: string, setup?) =>
+      rooms.run(rooms.node(nodeId, { tags: { role: 'worker' }, services: [service], setup }));
+    await join('a', (node) => void node.workers.onOwnersChange('Cache', listener));
     await rooms.network.advance(2_000);
-    // A late stream stores the keys of `b` too, after the listener's last run.
-    for (const key of rooms.keys) copies.add(key);
-    const ownKeys = rooms.keys.filter((_, index) => owners[index] === 'a');
-    return { rooms, copies, ownKeys, unsubscribe };
+    /** Lets `b` take over some keys, and returns the run in which `a` has lost them. */
+    const loseKeys = async () => {
+      runs.length = 0;
+      await join('b');
+      await rooms.network.advance(2_000);
+      assert.equal(runs.length, 1);
+      assert.ok(runs[0].ownKeys.length < rooms.keys.length);
+      return runs[0];
+    };
+    return { rooms, client: rooms.nodes.get('g1').client(Cache), copies, runs, loseKeys };
   }
+
+  for (const isAsync of [false, true]) {
+    const kind = isAsync ? 'an asynchronous listener' : 'a synchronous listener';
+
+    it(`come 5 s and 60 s after a loss of keys, with the current owners, for ${kind}`, async () => {
+      const { rooms, runs, loseKeys } = await start({ isAsync });
+      const loss = await loseKeys();
+      await rooms.network.advance(300_000);
+      assert.deepEqual(
+        runs.map(({ at, ownKeys }) => [Math.round((at - loss.at) / 1_000), ownKeys]),
+        [0, 5, 60].map((seconds) => [seconds, loss.ownKeys]),
+      );
+    });
+
+    const lateCalls = {
+      stream: (client, key: string) => client.watch({ key }).next(),
+      upload: (client, key: string) => client.upload([key], { affinity: { ownerOf: key } }),
+    };
+    for (const [name, begin] of Object.entries(lateCalls))
+      it(`let ${kind} drop what a late ${name} has stored, and keep the other copies`, async () => {
+        const { rooms, client, copies, runs, loseKeys } = await start({ lateMs: 12_000, isAsync });
+        for (const key of rooms.keys) begin(client, key).catch(() => {});
+        await rooms.network.advance(100);
+        const loss = await loseKeys();
+        await rooms.network.advance(12_000);
+        assert.deepEqual([...copies].sort(), loss.ownKeys.toSorted());
+        // The loss, the run after 5 s, and one run for all late handlers.
+        assert.equal(runs.length, 3);
+      });
+  }
+
+  it('are at least a second apart, however many late handlers end', async () => {
+    const { rooms, client, runs, loseKeys } = await start({ lateMs: 8_000 });
+    for (const key of [...rooms.keys, ...rooms.keys]) {
+      client
+        .watch({ key })
+        .next()
+        .catch(() => {});
+      await rooms.network.advance(150);
+    }
+    await loseKeys();
+    await rooms.network.advance(20_000);
+    assert.ok(runs.length > 3);
+    for (const [index, { at }] of runs.slice(1).entries()) assert.ok(at - runs[index].at >= 1_000);
+  });
 
   const gains = {
     'shuts down': (rooms: RoomsCluster) => rooms.run(rooms.stop('b')),
     crashes: (rooms: RoomsCluster) => rooms.kill('b', 'crash'),
     'stops being a worker': (rooms: RoomsCluster) => rooms.nodes.get('b').cluster.removeTag('role'),
   };
-  for (const [name, gain] of Object.entries(gains)) {
-    it(`its listener drops late copies, and keeps the others, if their owner ${name}`, async () => {
-      const { rooms, copies, ownKeys } = await start();
+  for (const [name, gain] of Object.entries(gains))
+    it(`do not come with a gain of keys, whose former owner ${name}`, async () => {
+      const { rooms, runs, loseKeys } = await start();
+      await loseKeys();
+      await rooms.network.advance(70_000);
+      runs.length = 0;
       await gain(rooms);
-      await rooms.network.advance(30_000);
-      assert.deepEqual(new Set(await rooms.run(rooms.writeAll())), new Set('a'));
-      assert.deepEqual([...copies], ownKeys);
+      await rooms.network.advance(100_000);
+      assert.deepEqual(
+        runs.map(({ ownKeys }) => ownKeys),
+        [rooms.keys],
+      );
     });
-  }
 
-  it('its listener drops a late copy of a key that was busy at the former owner', async () => {
-    const { rooms, copies, ownKeys } = await start();
-    const busyKey = rooms.keys.find((key) => !ownKeys.includes(key)) as string;
-    void rooms.write(busyKey, { ms: 5_000 });
-    await rooms.network.advance(100);
-    const stopped = rooms.stop('b');
-    await rooms.network.advance(2_000);
-    copies.add(busyKey);
-    await rooms.run(stopped);
-    assert.equal(await rooms.run(rooms.write(busyKey)), 'a');
-    assert.equal(copies.has(busyKey), false);
+  it('do not follow a stream or an upload whose keys have stayed', async () => {
+    const { rooms, client, runs } = await start();
+    runs.length = 0;
+    await rooms.run(client.upload(['room-1']));
+    const items = client.watch({ key: 'room-1' });
+    await rooms.run(items.next().then(() => items.next()));
+    await rooms.network.advance(70_000);
+    assert.deepEqual(runs, []);
   });
 
-  it('a failure of the extra run delays no call, and is not logged', async () => {
-    const { rooms, copies, ownKeys } = await start((droppedCount) => {
-      if (droppedCount > 0) throw new Error('A careless listener');
-    });
-    await rooms.run(rooms.underLoad(rooms.stop('b')));
-    assert.deepEqual([...copies], ownKeys);
-    assert.ok(rooms.slowestMs < 1_000);
-    assert.equal(rooms.warnings, '');
-  });
-
-  it('a listener that returns promises gets no extra run', async () => {
-    const { rooms, copies } = await start(async () => {});
-    await rooms.run(rooms.stop('b'));
-    await rooms.network.advance(2_000);
-    assert.deepEqual([...copies], rooms.keys);
-  });
-
-  it('an extra run that returns the first promise ends before the next run', async () => {
-    const steps: string[] = [];
-    const { rooms } = await start((droppedCount) => {
-      steps.push('run');
-      return droppedCount > 0 ? rooms.sleep(500).then(() => steps.push('end')) : undefined;
-    });
-    steps.length = 0;
-    await rooms.run(rooms.stop('b'));
-    await rooms.network.advance(2_000);
-    assert.deepEqual(steps.slice(0, 3), ['run', 'end', 'run']);
-  });
-
-  it('a listener that unsubscribes in the extra run does not run again', async () => {
-    const droppedCounts: number[] = [];
-    const { rooms, unsubscribe } = await start((droppedCount) => {
-      droppedCounts.push(droppedCount);
-      if (droppedCount > 0) unsubscribe();
-    });
-    droppedCounts.length = 0;
-    await rooms.run(rooms.stop('b'));
-    await rooms.network.advance(2_000);
-    assert.equal(droppedCounts.length, 1);
-    assert.notEqual(droppedCounts[0], 0);
+  it('end when the worker shuts down', async () => {
+    const { rooms, runs, loseKeys } = await start();
+    await loseKeys();
+    await rooms.run(rooms.nodes.get('a').close());
+    runs.length = 0;
+    await rooms.network.advance(70_000);
+    assert.deepEqual(runs, []);
   });
 });
