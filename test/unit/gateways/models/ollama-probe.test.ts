@@ -77,6 +77,12 @@ describe('the probe for Ollama', () => {
     assert.deepEqual(probeOf('/v1/embeddings', { input: ['12345678', 'ééééé'] }).input, ['ééééé']);
   });
 
+  it('is not sent for a response that asks for truncation', () => {
+    assert.equal(toOllamaProbe('/v1/responses', { input: 'a', truncation: 'auto' }, 10), undefined);
+    assert.notEqual(toOllamaProbe('/v1/responses', { input: 'a', truncation: 'disabled' }, 10), undefined);
+    assert.notEqual(toOllamaProbe('/v1/chat/completions', { messages: [], truncation: 'auto' }, 10), undefined);
+  });
+
   it("is not built from a body that exceeds the heap's budget, which gets 413", async () => {
     const targets: string[] = [];
     const guard = new OllamaGuard({
@@ -90,10 +96,66 @@ describe('the probe for Ollama', () => {
         targets.push(target);
         yield { head: { status: 200, headers: [] }, bytes: Buffer.from('{}') };
       },
-      listLoadedModels: async () => ({}),
+      readStatus: async () => ({}),
     });
     const { head, bytes } = (await guard.next()).value;
     assert.match(`${head.status} ${bytes}`, /^413 .*2000 bytes.*allows 1000/);
     assert.deepEqual(targets, ['/api/embed']);
+  });
+});
+
+describe("the probe for a request of Anthropic's API with deferred tools", () => {
+  const deferred = ['used', 'found', 'unused'].map((name) => ({ name, defer_loading: true }));
+  const tools = [{ name: 'plain' }, ...deferred];
+  const messages = [
+    { role: 'assistant', content: [{ type: 'tool_use', id: 'a', name: 'used', input: {} }] },
+    { role: 'user', content: [{ type: 'tool_result', content: [{ type: 'tool_reference', tool_name: 'found' }] }] },
+  ];
+
+  /** Returns the names of the probe's tools, and the status routes that the gateway has read. */
+  async function probe(body: object, readVersion: () => unknown) {
+    const statusPaths: string[] = [];
+    let names: string[] = [];
+    const guard = new OllamaGuard({
+      request: { method: 'POST', target: '/v1/messages', headers: [], body: Buffer.from(JSON.stringify(body)) },
+      path: '/v1/messages',
+      dialect: OPENAI_DIALECT,
+      model: 'smol',
+      earlierRefusal: undefined,
+      maxParsedBytes: 100_000,
+      async *send(request) {
+        if (request.target === '/api/chat') names = JSON.parse(request.body).tools.map((tool) => tool.function.name);
+        yield { head: { status: 200, headers: [] }, bytes: Buffer.from('{}') };
+      },
+      async readStatus(path) {
+        statusPaths.push(path);
+        return path === '/api/version' ? { version: readVersion() } : {};
+      },
+    });
+    await guard.next();
+    return { names, statusPaths };
+  }
+
+  for (const version of ['0.40.17', '0.41.0', '0.100.0', '1.0.0'])
+    it(`has only the loaded tools at Ollama ${version}`, async () => {
+      assert.deepEqual((await probe({ tools, messages }, () => version)).names, ['plain', 'used', 'found']);
+    });
+
+  for (const version of ['0.40.16', '0.5.0', '0.0.0', 'unknown', undefined])
+    it(`has all tools at an Ollama whose version is ${version}`, async () => {
+      assert.equal((await probe({ tools, messages }, () => version)).names.length, 4);
+    });
+
+  it('has all tools if the version cannot be read', async () => {
+    assert.equal((await probe({ tools, messages }, () => assert.fail())).names.length, 4);
+  });
+
+  it("has all tools if the request asks for the server's search of tools", async () => {
+    const search = { type: 'tool_search_tool_regex_20251119', name: 'search' };
+    assert.equal((await probe({ tools: [search, ...tools], messages }, () => '0.41.0')).names.length, 5);
+  });
+
+  it('costs a request without such tools no question for the version', async () => {
+    assert.deepEqual((await probe({ tools: [tools[0]], messages }, () => '0.41.0')).statusPaths, ['/api/ps']);
   });
 });
