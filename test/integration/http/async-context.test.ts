@@ -7,7 +7,7 @@ import { type AddressInfo, connect } from 'node:net';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { batched, defineService, stream } from '../../../src/index.ts';
+import { batched, Client, createDevelopmentCertificates, defineService, Server, stream } from '../../../src/index.ts';
 
 const user = new AsyncLocalStorage<string>();
 const accounts = defineService('Accounts', { me: { output: z.string(), safe: true } });
@@ -106,14 +106,60 @@ describe("a gateway's own service", () => {
     assert.deepEqual([...seen], ['later']);
   });
 
-  it("keeps a request's user out of a batch that its handler creates", async (t) => {
-    let batch = null;
-    const one = async (request, context) => {
+  const createBatch = () => batched({ maxItems: 4, maxWaitMs: 1 }, (requests) => requests.map(seenUser));
+
+  /** Returns a handler that creates a batch for each key, when the first call with that key arrives. */
+  function batchingHandler(keyOf, create) {
+    const batches = new Map();
+    return async (request, context) => {
       await null;
-      batch ??= batched({ maxItems: 4, maxWaitMs: 1 }, (requests) => requests.map(seenUser));
-      return batch(request, context);
+      if (!batches.has(keyOf())) batches.set(keyOf(), create());
+      return batches.get(keyOf())(request, context);
     };
-    const earlyGateway = createGateway(t, { one });
-    for (const name of ['first', 'second']) assert.equal(await post(earlyGateway, name), '"nobody"');
-  });
+  }
+
+  /** Each host serves a handler, and returns a function that calls it as a user. */
+  const hosts = {
+    async 'a Server'(t, one) {
+      const { ca, node } = await createDevelopmentCertificates();
+      const restoreUser = (next) => (call) => user.run(call.context.user.id, next, call);
+      const server = new Server({ ...node, ca: ca.cert, interceptors: [restoreUser] });
+      t.after(() => server.close());
+      server.register(profiles.implement({ one, many: () => [] }));
+      const client = await Client.connect(await server.listen('127.0.0.1:0'), { ...node, ca: ca.cert });
+      t.after(() => client.close());
+      return (id) => client.unary(profiles.methods.one, {}, { user: { id } });
+    },
+    'a gateway'(t, one) {
+      const earlyGateway = createGateway(t, { one });
+      return async (name) => JSON.parse(await post(earlyGateway, name));
+    },
+    'a gateway that a request has created': (t, one) => user.run('first', hosts['a gateway'], t, one),
+  };
+
+  for (const [name, host] of Object.entries(hosts)) {
+    describe(`a batch that a handler creates in ${name}`, () => {
+      async function usersSeenBy(t, handler) {
+        const callAs = await host(t, handler);
+        return [await callAs('first'), await callAs('second')];
+      }
+
+      it('sees its own user if each user has a batch', async (t) => {
+        assert.deepEqual(await usersSeenBy(t, batchingHandler(seenUser, createBatch)), ['first', 'second']);
+      });
+
+      it('sees nobody if it is created inside exit', async (t) => {
+        const handler = batchingHandler(
+          () => 'shared',
+          () => user.exit(createBatch),
+        );
+        assert.deepEqual(await usersSeenBy(t, handler), ['nobody', 'nobody']);
+      });
+
+      it('keeps the context of the request that has created it', async (t) => {
+        const handler = batchingHandler(() => 'shared', createBatch);
+        assert.deepEqual(await usersSeenBy(t, handler), ['first', 'first']);
+      });
+    });
+  }
 });
