@@ -89,7 +89,7 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
       const inference = defineService('Inference', { complete: { input: text, output: text }, watch: { output: stream(text) } });
       const inferenceMethods = inference.methods;
       const gateway = new HttpGateway(inference.implement({
-        complete: (prompt, { metadata }) => metadata.user ?? prompt,
+        complete: (prompt, { user }) => user?.id ?? prompt,
         async *watch({ signal }) { yield 'open'; await once(signal, 'abort'); },
       })).routes('', inferenceMethods, { complete: true, watch: true });
       const { Hono } = tool('hono');
