@@ -28,7 +28,8 @@ const cache = node.client(CacheClient);
 
 // A key that has moved is written elsewhere. If it came back later, the value here would be stale.
 node.workers.onOwnersChange('CacheService', (ownerOf) => {
-  console.log(`the owners have changed: dropped ${drop((key) => ownerOf(key)?.nodeId !== NAME)} keys`);
+  const droppedCount = drop((key) => ownerOf(key)?.nodeId !== NAME);
+  if (droppedCount > 0) console.log(`dropped ${droppedCount} keys that have moved`);
 });
 
 const web = createServer((request, response) => {

@@ -41,7 +41,7 @@ describe('the repeated runs of a listener', () => {
    * Starts the worker `a`, whose listener drops the copies of other workers' keys. Its streams and
    * uploads store their key only after `lateMs`.
    */
-  async function start({ lateMs = 0, isAsync = false } = {}) {
+  async function start({ lateMs = 0, isAsync = false, runMs = 0 } = {}) {
     const rooms = await RoomsCluster.start('');
     const copies = new Set<string>();
     const runs: { at: number; ownKeys: string[] }[] = [];
@@ -61,11 +61,15 @@ describe('the repeated runs of a listener', () => {
       runs.push({ at: rooms.now, ownKeys });
       for (const key of copies) if (!ownKeys.includes(key)) copies.delete(key);
     };
-    const listener: OwnersListener = isAsync ? async (ownerOf) => drop(ownerOf) : drop;
+    const dropAndWait: OwnersListener = async (ownerOf) => {
+      drop(ownerOf);
+      await rooms.sleep(runMs);
+    };
+    const listener = isAsync ? dropAndWait : drop;
     const join = (nodeId: string, setup?) =>
       rooms.run(rooms.node(nodeId, { tags: { role: 'worker' }, services: [service], setup }));
     await join('a', (node) => void node.workers.onOwnersChange('Cache', listener));
-    await rooms.network.advance(2_000);
+    await rooms.network.advance(2_000 + runMs);
     /** Lets `b` take over some keys, and returns the run in which `a` has lost them. */
     const loseKeys = async () => {
       runs.length = 0;
@@ -107,6 +111,16 @@ describe('the repeated runs of a listener', () => {
         assert.equal(runs.length, 3);
       });
   }
+
+  it('count their delays from the end of a slow run', async () => {
+    const { rooms, runs, loseKeys } = await start({ isAsync: true, runMs: 8_000 });
+    const loss = await loseKeys();
+    await rooms.network.advance(300_000);
+    assert.deepEqual(
+      runs.map(({ at }) => Math.round((at - loss.at) / 1_000)),
+      [0, 13, 68],
+    );
+  });
 
   it('are at least a second apart, however many late handlers end', async () => {
     const { rooms, client, runs, loseKeys } = await start({ lateMs: 8_000 });
