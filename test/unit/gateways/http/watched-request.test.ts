@@ -57,6 +57,20 @@ describe("a route's change to the request of a defineService method", () => {
     assert.deepEqual(owners, ['first']);
   });
 
+  it('fails in resume, which runs after the function has returned', async (t) => {
+    const { gateway, send, owners, logs } = start(t);
+    gateway.route('/watch', orders.methods.watch, (call) => ({
+      async resume(request) {
+        setOwner(call);
+        return request;
+      },
+    }));
+    const headers = { 'last-event-id': firstIdIn(await (await send('/watch?owner=first')).text()) };
+    assert.equal((await send('/watch?owner=first', { headers })).status, 500);
+    assert.deepEqual(owners, ['first']);
+    assert.match(logs.join(), ADVICE);
+  });
+
   it('may mask a secret for a moment, as a logger does outside strict mode', async (t) => {
     const { gateway, send, owners } = start(t);
     const toMaskedJson = new Function(
