@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../../src/http.ts';
-import { defineService, stream } from '../../../../src/index.ts';
+import { defineService, RpcError, stream } from '../../../../src/index.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 
 const Bytes = stream(z.instanceof(Uint8Array));
@@ -47,6 +47,22 @@ describe('an upload that makes no progress', () => {
     await network.advance(20_000);
     assert.equal(chunks, 1_000);
     await assert.rejects(network.run(response.arrayBuffer()), { code: 'INTERNAL' });
+  });
+});
+
+describe('an upload that is refused while its client still sends', () => {
+  it('is read to its end, however long that takes', async () => {
+    const { network, post } = start();
+    let chunks = 0;
+    const pull = async (file) => {
+      await new Promise((resolve) => network.clock.schedule(1_000, resolve));
+      if (++chunks < 200) file.enqueue(new Uint8Array(1_000));
+      else file.close();
+    };
+    const response = await network.run(post('/refused', new ReadableStream({ pull })));
+    assert.equal(response.status, 403);
+    await network.advance(250_000);
+    assert.equal(chunks, 200);
   });
 });
 
@@ -122,7 +138,10 @@ function start(): { network: TestNetwork; post: (path: string, body: ReadableStr
   const gateway = new HttpGateway(service, { runtime: network.host('gateway') })
     .route('/echo', files.methods.echo, { download: {} })
     .route('/progress', files.methods.progress, { maxFileBytes: 10 })
-    .route('/count', files.methods.count);
+    .route('/count', files.methods.count)
+    .route('/refused', files.methods.count, () => {
+      throw new RpcError('PERMISSION_DENIED', 'The quota is used up');
+    });
   return {
     network,
     post: (path, body) => gateway.fetch(new Request(`http://gateway${path}`, { method: 'POST', duplex: 'half', body })),
