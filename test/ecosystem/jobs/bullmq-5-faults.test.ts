@@ -5,3 +5,4 @@ import './on-end.test.ts';
 import './outages.test.ts';
 import './ledger.test.ts';
 import './failover.test.ts';
+import './slow-redis.test.ts';

@@ -40,6 +40,17 @@ describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
     });
   });
 
+  it('reach the primary although the first Sentinel hangs', OPTIONS, async (t) => {
+    const pair = await startPair(t);
+    const [hung, healthy] = await Promise.all([startSentinel(t, pair), startSentinel(t, pair)]);
+    hung.freeze();
+    const sentinels = [hung, healthy].map(({ port }) => ({ host: '127.0.0.1', port }));
+    const jobs = pair.scene.jobs('charge', { redis: { sentinels, name: GROUP } });
+    await pair.scene.worker();
+    const { id } = await submit(jobs, { name: 'a' });
+    assert.equal(await jobs.result(id, ACME), 'done a');
+  });
+
   it('connect again after ioredis has given up, as it does if a failover meets a reconnect', OPTIONS, async (t) => {
     const pair = await startPair(t);
     const sentinel = await startSentinel(t, pair);

@@ -371,3 +371,19 @@ describe('the HTTP routes of jobs', TOGETHER, () => {
     }
   });
 });
+
+describe("the function of a job's route", TOGETHER, () => {
+  it('causes a warning for the options that a job ignores, and for no others', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const jobs = scene.jobs('charge');
+    const gateway = new HttpGateway(scene.node, { authenticate: () => ACME, logger: scene.logger });
+    gateway.route('/used', jobs.methods.submit, () => ({ label: 'a', metadata: { a: 'b' }, priority: undefined }));
+    gateway.route('/ignored', jobs.methods.submit, () => ({ priority: 5, timeoutMs: 100 }));
+    const url = await scene.listen(gateway);
+    const warnings = () => scene.log.filter((line) => line.includes('ignores these options'));
+    assert.equal((await send(`${url}/used`, { name: 'a' })).status, 200);
+    assert.deepEqual(warnings(), []);
+    assert.equal((await send(`${url}/ignored`, { name: 'b' })).status, 200);
+    assert.match(warnings().join(), /^warn: .*options: 'priority, timeoutMs'/);
+  });
+});

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, it } from 'node:test';
+import { library } from './installed.ts';
 import {
   ACME,
   collect,
@@ -33,6 +34,29 @@ describe('the record of a job', TOGETHER, () => {
     await both[0].result([...ids][0], ACME);
     const { id, state } = await submit(0);
     assert.deepEqual([id, state, scene.starts().length], [...ids, 'succeeded', 1]);
+  });
+
+  it('has an id of its own, although its key was used at another method or by an expired job', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const charges = scene.jobs('charge', { keepMs: 200 });
+    const submit = (jobs) => jobs.submit({ name: 'a' }, { ...ACME, key: 'order-1' });
+    const first = await submit(charges);
+    const atOtherMethod = await submit(scene.jobs('render'));
+    await charges.cancel(first.id, ACME);
+    await until(() => scene.redis.call('KEYS', scene.keyOf(library.studio.methods.charge, '*')), []);
+    const afterExpiry = await submit(charges);
+    assert.equal(new Set([first.id, atOtherMethod.id, afterExpiry.id]).size, 3);
+    assert.equal((await submit(charges)).id, afterExpiry.id);
+  });
+
+  it('cannot be opened by the hash of its key', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const jobs = scene.jobs('charge');
+    const { id } = await jobs.submit({ name: 'a' }, { ...ACME, key: 'order-1' });
+    const keys = await scene.redis.call('KEYS', scene.keyOf(library.studio.methods.charge, '*'));
+    const [hash] = keys.map((key) => key.split(':').at(-1)).filter((name) => name !== id);
+    for (const name of ['status', 'cancel', 'remove'])
+      await assert.rejects(jobs[name](hash, ACME), { code: 'NOT_FOUND' });
   });
 
   it('refuses its key for another request or file, and keeps only its own file', LIMITED, async (t) => {

@@ -21,6 +21,58 @@ async function beginDrain(node): Promise<() => Promise<void>> {
   };
 }
 
+/** Starts a runner, waits until it runs the job, and kills it during its grace period. */
+async function killDuringShutdown(scene, methodName: string, id: string): Promise<void> {
+  const runCount = scene.starts().length;
+  const runner = await scene.spawn('gateway', { methods: [methodName] });
+  await until(() => scene.starts().length, runCount + 1);
+  runner.child.kill('SIGTERM');
+  const key = scene.keyOf(library.studio.methods[methodName], id);
+  const readRecord = async () => JSON.parse(await scene.redis.call('HGET', key, 'record'));
+  // A runner announces its shutdown with its next write. It stops its gateway at the same moment.
+  await until(() =>
+    fetch(runner.url).then(
+      () => false,
+      () => true,
+    ),
+  );
+  const { beatAt } = await readRecord();
+  await until(async () => (await readRecord()).beatAt > beatAt);
+  await runner.kill();
+}
+
+describe('a runner that is killed during its shutdown', TOGETHER, () => {
+  it('does not count as a crash of a job that is safe to repeat', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const jobs = scene.jobs('render', { runs: false });
+    const { id } = await jobs.submit({ name: 'a', waits: true }, ACME);
+    for (const _ of range(3)) await killDuringShutdown(scene, 'render', id);
+    scene.release();
+    assert.equal(await scene.jobs('render').result(id, ACME), 'done a');
+  });
+
+  it('counts as one after seven such kills, and the job is given up with the reason', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const jobs = scene.jobs('render', { runs: false });
+    const { id } = await jobs.submit({ name: 'a', waits: true }, ACME);
+    await scene.changeRecord(scene.keyOf(library.studio.methods.render, id), { sparedKills: 6, losses: 2 });
+    for (const _ of range(2)) await killDuringShutdown(scene, 'render', id);
+    await assert.rejects(scene.jobs('render').result(id, ACME), { code: 'ABORTED', message: /after 3 crashes/ });
+    assert.match(scene.log.join('\n'), new RegExp(`a job failed.*${id}.*after 3 crashes.*its runner was lost`));
+  });
+
+  it('does not make a job run twice that is not safe to repeat', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const { id } = await scene.jobs('charge', { runs: false }).submit({ name: 'a', waits: true }, ACME);
+    await killDuringShutdown(scene, 'charge', id);
+    await assert.rejects(scene.jobs('charge').result(id, ACME), { code: 'ABORTED', message: /cannot be repeated/ });
+    assert.equal(scene.starts().length, 1);
+  });
+});
+
 describe('a closing process', TOGETHER, () => {
   it('does not wait beyond its grace period for a submission whose file never ends', LIMITED, async (t) => {
     const scene = await startScene(t, { redis: [] });

@@ -18,6 +18,9 @@ import {
 
 const NOT_FOUND = { code: 'NOT_FOUND', message: 'There is no such job, or it has expired' };
 
+/** A login with a tenant and no user. */
+const GUEST = { ...ACME, user: undefined };
+
 /** Lets a test use the methods of `jobs` as it uses the client of a page. */
 function programsOf(jobs) {
   return (caller) => ({
@@ -78,13 +81,28 @@ describe('the owner of a job', FEW_TOGETHER, () => {
 
     for (const [fact, owner, caller] of [
       ['shares it with a user who sees all jobs', ADA, ADMIN],
-      ['shares it with a caller without a user', ADA, ACME],
+      ['shares it with a guest if it was submitted without a user', ACME, GUEST],
       ['is the whole tenant if it was submitted without a user', ACME, BOB],
     ])
       it(`${fact}, ${where}`, LIMITED, async (t) => {
         const clientOf = await start(t);
         await assertUsable(clientOf(caller), await submitThree(clientOf(owner)));
       });
+
+    it(`keeps it from a guest, whose error names the ways out, ${where}`, LIMITED, async (t) => {
+      const clientOf = await start(t);
+      const submitted = await submitThree(clientOf(ADA));
+      const guest = clientOf(GUEST);
+      const refusal = { code: 'PERMISSION_DENIED', message: /leaves out the option user.*seesAllJobs/ };
+      await assert.rejects(guest.call('list'), refusal);
+      await assert.rejects(guest.call('list', { state: 'failed' }), refusal);
+      for (const id of idsOf(Object.values(submitted))) {
+        for (const name of ['status', 'result', 'cancel', 'retry', 'remove'])
+          await assert.rejects(guest.call(name, { id }), refusal, name);
+        await assert.rejects(collect(guest.stream('watch', { id })), refusal);
+      }
+      await assertUsable(clientOf(ADA), submitted);
+    });
 
     it(`keeps it private although they see all jobs, ${where}`, LIMITED, async (t) => {
       const clientOf = await start(t);
@@ -94,6 +112,13 @@ describe('the owner of a job', FEW_TOGETHER, () => {
       assert.deepEqual(idsOf(await clientOf(demoted).call('list')), [id]);
     });
   }
+
+  it("shares it with the server's own code, which leaves out the user", LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const clientOf = programsOf(scene.jobs('charge', { keepFailed: true }));
+    await assertUsable(clientOf(ACME), await submitThree(clientOf(ADA)));
+  });
 
   it('is known by the id alone, and a number equals its string', LIMITED, async (t) => {
     const jobs = (await startScene(t)).jobs('charge');
@@ -136,7 +161,7 @@ describe('the owner of a job', FEW_TOGETHER, () => {
     const jobs = scene.jobs('digest', { seesAllJobs: isAdmin });
     const submit = (caller) => jobs.submit(undefined, { ...caller, key: 'invoice-7', file: new Blob(['text']) });
     const { id } = await submit(ADA);
-    await assert.rejects(submit(BOB), { code: 'ALREADY_EXISTS' });
+    for (const caller of [BOB, GUEST]) await assert.rejects(submit(caller), { code: 'ALREADY_EXISTS' });
     for (const caller of [ADA, ADMIN, ACME]) assert.equal((await submit(caller)).id, id);
     assert.deepEqual(idsOf(await jobs.list(ACME)), [id]);
     assert.deepEqual(await jobs.list(BOB), []);
@@ -173,8 +198,10 @@ describe('the owner of a job', FEW_TOGETHER, () => {
     const jobs = (await startScene(t)).jobs('charge', { keepMs: 200 });
     const { id } = await jobs.submit({ name: 'a' }, { ...ADA, key: 'k' });
     await jobs.cancel(id, ADA);
-    await until(async () => (await jobs.submit({ name: 'a' }, { ...BOB, key: 'k' })).id, id);
-    await assertHidden(programsOf(jobs)(ADA), id);
-    assert.deepEqual(idsOf(await jobs.list(BOB)), [id]);
+    const submitAsBob = () => jobs.submit({ name: 'a' }, { ...BOB, key: 'k' });
+    await until(async () => (await submitAsBob()).state, 'waiting');
+    const next = await submitAsBob();
+    await assertHidden(programsOf(jobs)(ADA), next.id);
+    assert.deepEqual(idsOf(await jobs.list(BOB)), [next.id]);
   });
 });

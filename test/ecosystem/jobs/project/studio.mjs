@@ -20,6 +20,8 @@ const Task = z.object({
 const Parts = Task.extend({
   parts: z.int(),
   first: z.int().default(0),
+  /** The length of each item's text, in place of `padding`. */
+  size: z.int().optional(),
   /** Before each of these items, the handler waits until the test releases `name` or `name.INDEX`. */
   pauses: z.array(z.int()).optional(),
 });
@@ -70,7 +72,7 @@ export function studioService(folder, worker) {
   }
   async function* parts(task, context, file) {
     await begin(task, context);
-    const text = file ? await hashOf(file) : (task.padding ?? '');
+    const text = file ? await hashOf(file) : (task.padding ?? 'x'.repeat(task.size ?? 0));
     for (let index = task.first; index < task.parts; index++) {
       if (task.pauses?.includes(index)) await released([task.name, `${task.name}.${index}`], context.signal);
       if (task.ms) await sleep(task.ms, undefined, { signal: context.signal });

@@ -15,6 +15,11 @@ const IDEMPOTENT = { ...ONCE, isIdempotent: true };
 const RESUMABLE = { ...ONCE, hasResume: true, items: 5 };
 
 const WAITING = { state: 'waiting' };
+const GIVEN_UP = {
+  ...INTERRUPTED,
+  message:
+    'The job was given up after 3 crashes of its workers or runners, which it may have caused. It may have run in part or in full',
+};
 const pausing = (pauseMs: number) => ({ state: 'waiting', pauseMs });
 const failed = (code: string, message: string) => ({ state: 'failed', code, message });
 const hidden = (code: string, shownCode = code) =>
@@ -72,7 +77,7 @@ describe('the ending of a job whose call has failed', () => {
   for (const [what, history, expected] of [
     ['may not repeat', { ...ONCE, losses: 1 }, INTERRUPTED],
     ['is idempotent', { ...IDEMPOTENT, losses: 2 }, WAITING],
-    ['has lost its third', { ...RESUMABLE, losses: 3 }, INTERRUPTED],
+    ['has lost its third', { ...RESUMABLE, losses: 3 }, GIVEN_UP],
   ]) {
     it(`is ${expected.state} if it has lost its worker, and ${what}`, () => {
       assert.deepEqual(endingAfter(outage, history, true), expected);
