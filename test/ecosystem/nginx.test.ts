@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
+import { type ClientHttp2Session, connect } from 'node:http2';
 import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,6 +11,7 @@ import { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { connect as connectTls } from 'node:tls';
 import { z } from 'zod';
 import { Deferred } from '../../src/base/util/wait.ts';
 import { httpClient } from '../../src/browser.ts';
@@ -52,6 +54,21 @@ describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 
       );
       assert.match(await answerOf(await chat('/v1/chat/completions', FILE)), /^413 .*more than 1000 bytes/);
     }
+  });
+
+  it("passes an upload over HTTP/2, from a page of the gateway's own origin", async (t) => {
+    const session = await connectHttp2(t, await startUploads(t));
+    const headers = { ':method': 'POST', ':path': '/convert', origin: 'https://localhost' };
+    assert.match(await text(session.request(headers).end(FILE)), /data: 30000000/);
+  });
+
+  it('passes a refusal over HTTP/2 before the upload is complete', async (t) => {
+    const session = await connectHttp2(t, await startUploads(t));
+    const upload = session.request({ ':method': 'POST', ':path': '/private' });
+    upload.write(FILE.subarray(0, 1_000));
+    const [headers] = await once(upload, 'response');
+    assert.equal(headers[':status'], 401);
+    upload.destroy();
   });
 
   it('passes tokens before the answer is complete', async (t) => {
@@ -144,11 +161,40 @@ async function startModels(t: TestContext, server: MockModelServer): Promise<str
   return new URL(gateway.url).host;
 }
 
+/** Starts nginx, and returns what posts through it over HTTP/1.1. */
+async function startNginx(t: TestContext, gateway: string, upstream = '') {
+  const socketPath = await runBlock(t, gateway, upstream);
+  return async (path: string, body: string | Buffer, headers = {}): Promise<IncomingMessage> => {
+    const sent = request({
+      socketPath,
+      path,
+      method: 'POST',
+      ca: ca.cert,
+      headers: { authorization: 'Bearer key', ...headers },
+    });
+    const [[response]] = await Promise.all([once(sent, 'response'), once(sent.end(body), 'finish')]);
+    return response;
+  };
+}
+
+/** Starts nginx, and connects to it with the protocols that a browser offers. */
+async function connectHttp2(t: TestContext, gateway: string): Promise<ClientHttp2Session> {
+  const path = await runBlock(t, gateway, '');
+  const socket = connectTls({ path, ca: ca.cert, ALPNProtocols: ['h2', 'http/1.1'] });
+  await once(socket, 'secureConnect');
+  // The end of the test kills nginx, which resets the connection.
+  socket.on('error', () => undefined);
+  assert.equal(socket.alpnProtocol, 'h2');
+  const session = connect('https://localhost', { createConnection: () => socket }).on('error', () => undefined);
+  t.after(() => session.destroy());
+  return session;
+}
+
 /**
- * Runs the block with only its two addresses changed, and returns what posts through it. `upstream`
+ * Runs the block with only its two addresses changed, and returns the path of its socket. `upstream`
  * is a further block.
  */
-async function startNginx(t: TestContext, gateway: string, upstream = '') {
+async function runBlock(t: TestContext, gateway: string, upstream: string): Promise<string> {
   const folder = mkdtempSync(join(tmpdir(), 'nginx-'));
   const socketPath = join(folder, 'socket');
   assert.match(BLOCK, /listen 443 .*127\.0\.0\.1:8080/su);
@@ -170,15 +216,5 @@ async function startNginx(t: TestContext, gateway: string, upstream = '') {
     rmSync(folder, { recursive: true });
   });
   await until(() => existsSync(join(folder, 'pid')));
-  return async (path: string, body: string | Buffer, headers = {}): Promise<IncomingMessage> => {
-    const sent = request({
-      socketPath,
-      path,
-      method: 'POST',
-      ca: ca.cert,
-      headers: { authorization: 'Bearer key', ...headers },
-    });
-    const [[response]] = await Promise.all([once(sent, 'response'), once(sent.end(body), 'finish')]);
-    return response;
-  };
+  return socketPath;
 }
