@@ -54,7 +54,7 @@ describe('redisStore on a real Redis', needs('redis-server'), () => {
     await assert.rejects(store.swap('a', '1', '2'), refusal(/appendonly no/));
   });
 
-  it('works with the rights that the reference lists, and names a missing INFO', LIMIT, async (t) => {
+  it('works with the rights that it needs in database 0, and names a missing INFO', LIMIT, async (t) => {
     const admin = await connect(t, []);
     await admin.call('ACL', 'SETUSER', 'app', 'on', '>secret', '~p:*', '+get', '+set', '+del', '+eval');
     const redis = admin.duplicate({ username: 'app', password: 'secret', enableReadyCheck: false });
