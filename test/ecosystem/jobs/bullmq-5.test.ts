@@ -11,6 +11,7 @@ import './submissions.test.ts';
 import './pauses.test.ts';
 import './retry.test.ts';
 import './follow.test.ts';
+import './statuses.test.ts';
 import './redis-settings.test.ts';
 import './redis-limits.test.ts';
 import './metrics.test.ts';

@@ -41,7 +41,7 @@ const DEFINED = `import { defineService, stream } from 'rpcnet';
 const IN_NODE = `import type { ClusterNode, Pool } from 'rpcnet/cluster';
   import { HttpGateway } from 'rpcnet/http';
   import { Jobs, type JobStatus } from 'rpcnet/jobs';
-  import { shopMethods } from './generated/shop/index.ts';
+  import { type ShopError, shopMethods } from './generated/shop/index.ts';
   import { notes } from './notes.ts';
   ${SAME}
   declare module 'rpcnet' { interface User { id: string } }
@@ -51,7 +51,10 @@ const IN_NODE = `import type { ClusterNode, Pool } from 'rpcnet/cluster';
   await using order = new Jobs(node, shopMethods.order, { redis, storeHeaders: ['authorization'] });
   const job = await order.submit({ item: 'tea' }, { tenant: 7n, user: { id: 'ada' }, key: 'k', metadata: { locale: 'en' } });
   const [total, listed] = [await order.result(job.id, { tenant: 7, timeoutMs: 1 }), await order.list({ tenant, after: job.id })];
-  true satisfies Same<[typeof job, typeof total, typeof listed], [JobStatus, bigint, JobStatus[]]>;
+  true satisfies Same<[typeof job, typeof total, typeof listed], [JobStatus, bigint, JobStatus<string, bigint>[]]>;
+  listed satisfies JobStatus[];
+  const typed = await new Jobs<typeof shopMethods.convert, string, ShopError>(node, shopMethods.convert, { redis }).status(job.id, { tenant });
+  true satisfies Same<[NonNullable<typeof typed.progress>['at'], NonNullable<typeof typed.error>['details']], [Date, ShopError | undefined]>;
   true satisfies Same<typeof job.state, 'waiting' | 'running' | 'succeeded' | 'failed' | 'cancelled'>;
   // @ts-expect-error: a wrong request
   order.submit({ item: 7 }, { tenant });
@@ -117,6 +120,10 @@ const IN_PAGE = `import { httpClient } from 'rpcnet/browser';
     else event.status.label?.at satisfies string | undefined;
   }
   await api.call('list', { state: 'failed' });
+  for (const { progress, error } of await httpClient<JobMethods<typeof shopMethods.convert, string, ShopError>>('/').call('list')) {
+    true satisfies Same<NonNullable<typeof progress>['at'], string>;
+    error?.details?.left.toFixed();
+  }
   (await api.call('list')).map(({ state }) => state === 'cancelled');
   await api.call('cancel', { id }).catch((error) => api.isError(error) && error.details?.left.toFixed());
   // @ts-expect-error: a wrong request

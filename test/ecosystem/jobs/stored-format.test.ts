@@ -9,6 +9,12 @@ import { ACME, ADA, ADMIN, collect, follow, isAdmin, LIMITED, startScene, TOGETH
 const FROZEN = join(REPOSITORY, 'test/released/jobs-format-1');
 const read = (name: string): string => readFileSync(join(FROZEN, name), 'utf8');
 
+/** The statuses that the release has listed, with the error that it has only thrown. */
+function readFrozenStatuses() {
+  const [waiting, failed, succeeded] = JSON.parse(read('list.json'));
+  return [waiting, { ...failed, error: { message: 'MESSAGE', details: { kind: 'damaged', page: 2n } } }, succeeded];
+}
+
 async function restoreFrozenJobs(scene): Promise<void> {
   // Each character of a value stands for one byte.
   const commands = JSON.parse(read('redis.json'));
@@ -32,7 +38,7 @@ describe('the stored jobs of format 1', TOGETHER, () => {
       const jobs = scene.jobs(archiveMethods.convert, { prefix: undefined });
 
       const [waiting, failed, succeeded] = await jobs.list(ACME);
-      assert.deepEqual([waiting, failed, succeeded], JSON.parse(read('list.json')));
+      assert.deepEqual([waiting, failed, succeeded], readFrozenStatuses());
       assert.deepEqual(await collect(jobs.watch(succeeded.id, ACME)), [
         { page: 1n, text: 'first' },
         { page: 2n, text: 'Grüße' },
@@ -62,7 +68,7 @@ describe('the stored jobs of format 1', TOGETHER, () => {
     await restoreFrozenJobs(scene);
     const { archiveMethods } = await generated('archive', read('archive.rpc.ts'));
     const jobs = scene.jobs(archiveMethods.convert, { prefix: undefined, seesAllJobs: isAdmin });
-    const frozen = JSON.parse(read('list.json'));
+    const frozen = readFrozenStatuses();
     for (const status of frozen) assert.deepEqual(await jobs.status(status.id, ADA), status);
     assert.deepEqual(await jobs.result(frozen.at(-1).id, ADA), { page: 2n, text: 'Grüße' });
     assert.deepEqual(await jobs.list(ADA), []);
