@@ -12,7 +12,11 @@ const read = (name: string): string => readFileSync(join(FROZEN, name), 'utf8');
 /** The statuses that the release has listed, with the error that it has only thrown. */
 function readFrozenStatuses() {
   const [waiting, failed, succeeded] = JSON.parse(read('list.json'));
-  return [waiting, { ...failed, error: { message: 'MESSAGE', details: { kind: 'damaged', page: 2n } } }, succeeded];
+  return [
+    waiting,
+    { ...failed, error: { message: 'ArchiveService failed: damaged', details: { kind: 'damaged', page: 2n } } },
+    succeeded,
+  ];
 }
 
 async function restoreFrozenJobs(scene): Promise<void> {
