@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, it } from 'node:test';
 import { library } from './installed.ts';
@@ -47,6 +47,18 @@ describe('the record of a job', TOGETHER, () => {
     const afterExpiry = await submit(charges);
     assert.equal(new Set([first.id, atOtherMethod.id, afterExpiry.id]).size, 3);
     assert.equal((await submit(charges)).id, afterExpiry.id);
+  });
+
+  it('fails with the reason in the log if its upload cannot be read', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const jobs = scene.jobs('digest');
+    const { id } = await jobs.submit(undefined, { ...ACME, file: new Blob(['text']) });
+    const path = join(scene.uploads, scene.files()[0]);
+    rmSync(path);
+    mkdirSync(path);
+    await scene.worker();
+    await assert.rejects(jobs.result(id, ACME));
+    assert.match(scene.log.join('\n'), new RegExp(`a job failed.*${id}.*EISDIR`));
   });
 
   it('cannot be opened by the hash of its key', LIMITED, async (t) => {

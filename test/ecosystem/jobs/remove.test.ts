@@ -76,7 +76,8 @@ describe('removing a job', FEW_TOGETHER, () => {
     await jobs.cancel(id, OWNER);
     await jobs.remove(id, OWNER);
     await assert.rejects(submit(), { code: 'ALREADY_EXISTS', message: /removed/ });
-    const remainingMs = await scene.redis.call('PTTL', `${scene.prefix}-jobs:StudioService.charge:removed:${id}`);
+    const [mark] = await scene.redis.call('KEYS', `${scene.prefix}-jobs:StudioService.charge:removed:*`);
+    const remainingMs = await scene.redis.call('PTTL', mark);
     assert.ok(remainingMs > 0 && remainingMs <= 86_400_000);
   });
 });
