@@ -7,6 +7,7 @@ metadata: { name: settings }
 data: { QUOTA_MIB: "1024" }
 ---
 # Uploads and results. All nodes mount this volume, so it needs a storage class such as NFS, EFS or Filestore.
+# User 1000 must be able to write to its root. Kubernetes often ignores fsGroup on such a volume, so set the owner at the server.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: { name: data }
