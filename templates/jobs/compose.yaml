@@ -25,6 +25,7 @@ services:
       <<: *settings
       JWT_SECRET: ${JWT_SECRET:?see the README}
       LOGIN_URL: ${LOGIN_URL:-}
+      COOKIE_DOMAIN: ${COOKIE_DOMAIN:-}
       WEBHOOK_URL: ${WEBHOOK_URL:-}
       WEBHOOK_SECRET: ${WEBHOOK_SECRET:-}
     # For other machines too: "8080:8080".

@@ -1,49 +1,85 @@
 // The page of the template `jobs` in Chromium, with a real gateway, workers and Redis.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import {
+  existsSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { after, afterEach, before, beforeEach, describe, it } from 'node:test';
-import { gunzipSync } from 'node:zlib';
-import { SignJWT } from 'jose';
-import { type Browser, type BrowserContext, chromium, type Locator, type Page } from 'playwright-core';
-import { RunningProgram } from '../e2e/readme-project.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { JWTPayload } from 'jose';
+import type { Browser, BrowserContext, Page, Route } from 'playwright-core';
+import type { JobStatus } from 'rpcnet/jobs';
 import { freePorts } from '../support/free-ports.ts';
-import { REPOSITORY } from '../unit/docs/markdown.ts';
-import { needs, shell } from './shell.ts';
+import { download, launchBrowser, rowOf, upload } from './jobs-template/browser.ts';
+import { Programs } from './jobs-template/programs.ts';
+import { eventually, JWT_SECRET, signToken } from './jobs-template/user.ts';
+import { needs } from './shell.ts';
 
-const SECRET = randomUUID();
 /** A job that takes this long runs until a test ends it. */
 const ENDLESS_MS = 600_000;
+const QUOTA_BYTES = 2 ** 20;
 const UNREACHABLE = 'The service cannot be reached.';
 
 describe('the page of the template jobs', { skip: needs('chromium').skip || needs('redis-server').skip }, () => {
-  const folder = mkdtempSync(join(tmpdir(), 'jobs-page-'));
-  const programs = new Map<string, RunningProgram>();
-  const commands = new Map<string, string>();
+  const programs = new Programs();
+  const { folder } = programs;
   let browser: Browser;
   let url: string;
   /** Each test has a user of its own. */
   let user: BrowserContext;
   let pageErrors: Error[];
 
-  async function start(name: string, variables = ''): Promise<void> {
-    const program = new RunningProgram(`${variables} exec ${commands.get(name)}`, folder);
-    programs.set(name, program);
-    await program.waitFor(name === 'redis' ? 'Ready to accept' : 'is ready', 0, 90_000);
+  const start = (name: string, variables = ''): Promise<void> => programs.start(name, variables);
+  const kill = (name: string): Promise<void> => programs.kill(name);
+
+  async function logIn(sub: unknown, claims: JWTPayload = {}): Promise<void> {
+    const value = await signToken({ sub: sub as string, name: 'Ada', ...claims });
+    await user.addCookies([{ name: 'compression_login', value, url }]);
   }
 
-  async function kill(name: string): Promise<void> {
-    programs.get(name)?.kill();
-    await programs.get(name)?.ended;
-    programs.delete(name);
+  /** Returns the path of a file of zeros. */
+  function createFile(name: string, bytes: number): string {
+    const path = join(folder, name);
+    writeFileSync(path, '');
+    truncateSync(path, bytes);
+    return path;
   }
 
-  async function logIn(name: string, expiry = '1h'): Promise<void> {
-    const claims = new SignJWT({ name: 'Ada' }).setSubject(name).setAudience('compression').setExpirationTime(expiry);
-    const value = await claims.setProtectedHeader({ alg: 'HS256' }).sign(Buffer.from(SECRET));
-    await user.addCookies([{ name: 'session', value, url }]);
+  /** Submits a file with the form, and expects the page to refuse it without sending it. */
+  async function expectRefusal(page: Page, bytes: number, text: string): Promise<void> {
+    let uploadCount = 0;
+    page.on('request', (request) => request.url().endsWith('/submit') && uploadCount++);
+    await page.setInputFiles('#file', createFile(`${bytes}.bin`, bytes));
+    assert.equal(await page.textContent('#file-error'), '');
+    await page.getByRole('button', { name: 'Compress' }).click();
+    await page.locator('#file-error').getByText(text).waitFor();
+    await page.locator('.upload').waitFor({ state: 'hidden' });
+    assert.equal(uploadCount, 0);
+  }
+
+  /** Returns a tab with the name "secret" in a row, an alert, the news and the file's field. */
+  async function openTabWithSecrets(): Promise<Page> {
+    await start('worker');
+    const page = await openTab();
+    const row = await upload(page, 'secret.txt');
+    await page.route('**/api/download?*', (route) => route.abort(), { times: 1 });
+    await row.getByRole('button', { name: 'Download' }).click();
+    await page.getByText('secret.txt: The download could not start.').waitFor();
+    await page.setInputFiles('#file', createFile('secret.bin', 1));
+    return page;
+  }
+
+  async function expectNoSecrets(page: Page): Promise<void> {
+    await eventually(async () => assert.doesNotMatch(await page.content(), /secret|Ada/));
+    assert.equal(await page.inputValue('#file'), '');
   }
 
   async function openTab(): Promise<Page> {
@@ -52,7 +88,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     return page;
   }
 
-  async function list(query = ''): Promise<{ id: string; state: string; label: string; position?: number }[]> {
+  async function list(query = ''): Promise<JobStatus<{ name: string }>[]> {
     return (await user.request.get(`${url}/api/list?${query}`)).json();
   }
 
@@ -61,24 +97,24 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
   }
 
   /** Submits a job without the page, as another device would. */
-  async function submit(name: string): Promise<string> {
-    const file = { name, mimeType: 'text/plain', buffer: Buffer.from(name.repeat(100)) };
-    return (await (await user.request.post(`${url}/api/submit`, { multipart: { file } })).json()).id;
+  async function submit(name: string, text = name.repeat(100), headers = {}): Promise<string> {
+    const file = { name, mimeType: 'text/plain', buffer: Buffer.from(text) };
+    return (await (await user.request.post(`${url}/api/submit`, { multipart: { file }, headers })).json()).id;
   }
 
   before(async () => {
-    createProject(folder);
+    programs.build();
     const [http, seed, redis] = await freePorts(3);
     url = `http://127.0.0.1:${http}`;
-    const variables = `PORT=${http} SEED=127.0.0.1:${seed} REDIS_URL=redis://127.0.0.1:${redis} JWT_SECRET=${SECRET}`;
-    commands.set('redis', `redis-server --bind 127.0.0.1 --port ${redis} --appendonly yes`);
-    commands.set('gateway', `env ${variables} QUOTA_MIB=1 node dist/gateway.js gateway`);
-    commands.set('worker', `env ${variables} QUOTA_MIB=1 node dist/worker.js worker-1`);
-    browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+    const variables = `PORT=${http} SEED=127.0.0.1:${seed} REDIS_URL=redis://127.0.0.1:${redis} JWT_SECRET='${JWT_SECRET}'`;
+    programs.define('redis', `redis-server --bind 127.0.0.1 --port ${redis} --appendonly yes`);
+    programs.define('gateway', `env QUOTA_MIB=1 ${variables} node dist/gateway.js gateway`);
+    programs.define('worker', `env QUOTA_MIB=1 ${variables} node dist/worker.js worker-1`);
+    browser = await launchBrowser();
   });
 
   beforeEach(async () => {
-    for (const name of ['redis', 'gateway']) if (!programs.has(name)) await start(name);
+    for (const name of ['redis', 'gateway']) if (!programs.get(name)) await start(name);
     user = await browser.newContext({ viewport: { width: 400, height: 800 } });
     user.setDefaultTimeout(60_000);
     pageErrors = [];
@@ -87,9 +123,10 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
   });
 
   afterEach(async () => {
-    for (const name of ['redis', 'gateway']) if (programs.has(name)) process.kill(programs.get(name).pid, 'SIGCONT');
-    // The users share the queue.
-    for (const state of ['waiting', 'running'])
+    for (const name of ['redis', 'gateway']) if (programs.get(name)) process.kill(programs.get(name).pid, 'SIGCONT');
+    // The users share the queue. A test that ends without a login leaves no open job.
+    const isLoggedIn = (await user.request.get(`${url}/api/list`)).ok();
+    for (const state of isLoggedIn ? ['waiting', 'running'] : [])
       for (const { id } of await list(`state=${state}`)) await post('cancel', id);
     await user.close();
     programs.get('worker')?.terminate();
@@ -99,8 +136,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
 
   after(async () => {
     await browser?.close();
-    for (const name of [...programs.keys()]) await kill(name);
-    rmSync(folder, { recursive: true, force: true });
+    await programs.close();
   });
 
   it('shows a job as waiting, without progress, while its worker is dead', async () => {
@@ -120,7 +156,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
   it('cancels the job if Cancel is pressed just after the upload', async () => {
     const page = await openTab();
     // The gateway gets the whole file, and cannot respond until Redis does.
-    process.kill(programs.get('redis').pid, 'SIGSTOP');
+    await beforeUpload(page, () => process.kill(programs.get('redis').pid, 'SIGSTOP'));
     const row = await upload(page, 'a.txt');
     await page
       .locator('.upload')
@@ -174,9 +210,10 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     const page = await openTab();
     await rowOf(page, 'old.txt').waitFor();
     // The file exceeds the buffers of the sockets, so its upload stalls while the gateway is frozen.
-    writeFileSync(join(folder, 'large.txt'), Buffer.alloc(50_000_000));
-    process.kill(programs.get('gateway').pid, 'SIGSTOP');
-    await page.setInputFiles('#file', join(folder, 'large.txt'));
+    const account = await (await user.request.get(`${url}/api/account`)).json();
+    await page.route('**/api/account', (route) => route.fulfill({ json: { ...account, quotaBytes: 2 ** 30 } }));
+    await beforeUpload(page, () => process.kill(programs.get('gateway').pid, 'SIGSTOP'));
+    await page.setInputFiles('#file', createFile('large.txt', 50_000_000));
     await page.getByRole('button', { name: 'Compress' }).click();
     await page.locator('.upload progress[value^="0."]').waitFor();
     const [dialog] = await Promise.all([page.waitForEvent('dialog'), page.close({ runBeforeUnload: true })]);
@@ -196,7 +233,8 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await (await upload(page, 'b.txt', 'b')).getByText('Done').waitFor();
     assert.equal(await download(first), 'x'.repeat(500_000));
     assert.equal(await page.locator('img').count(), 0);
-    await page.getByText('Ada has used 0.5 MiB of 1 MiB.').waitFor();
+    await first.getByText('488.2 KiB').waitFor();
+    await page.getByText('Ada has used 488.2 KiB of 1 MiB, and has 535.7 KiB left.').waitFor();
   });
 
   it('says that a download has expired, and stays on the page', async () => {
@@ -212,15 +250,11 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     assert.equal(page.url(), `${url}/`);
   });
 
-  it('keeps the focus while a keyboard retries, removes and cancels jobs', async () => {
-    await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+  it('keeps the focus while a keyboard removes and cancels jobs', async () => {
+    for (const name of ['b.txt', 'c.txt']) await post('cancel', await submit(name));
     const page = await openTab();
     const focused = (): Promise<string> =>
       page.evaluate('document.activeElement.ariaLabel ?? document.activeElement.tagName');
-    await (await upload(page, 'empty.txt', '')).getByText('Failed. The file is empty.').waitFor();
-    await page.getByRole('button', { name: 'Retry' }).press('Enter');
-    await page.getByText('Failed. The file is empty.').nth(1).waitFor();
-    await page.locator('li:first-child:focus').waitFor();
     for (const left of [1, 0]) {
       await page.getByRole('button', { name: 'Remove' }).last().press('Enter');
       await page.locator('li').nth(left).waitFor({ state: 'detached' });
@@ -247,21 +281,35 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     // The gateway may have tried to send job-1 to the previous test's worker, which has ended.
     // In that case, job-1 has gone back into the queue behind job-2.
     const head = (await list()).find(({ position }) => position === 1);
-    assert.match(head.label, /^job-[12]\.txt$/);
+    assert.match(head.label.name, /^job-[12]\.txt$/);
     await start('worker', `SLOW_MS=${ENDLESS_MS}`);
-    await seeInAllTabs(head.label, 'Running on worker-1');
+    await seeInAllTabs(head.label.name, 'Running on worker-1');
     await seeInAllTabs('new.txt', 'Number 19 in');
   });
 
-  it('closes the streams of a hidden tab, and catches up when the tab is shown', async () => {
-    const id = await submit('a.txt');
+  it('polls rarely without an open job, and not at all while it is hidden', async () => {
     const page = await user.newPage();
-    await Promise.all([page.waitForResponse('**/api/follow'), page.goto(url)]);
+    await page.clock.install();
+    // The page's own count cannot miss a request that the test has not heard of yet.
+    await page.addInitScript(`window.polls = 0;
+      const { fetch } = window;
+      window.fetch = (url, init) => { polls += String(url).endsWith('/list'); return fetch(url, init); }`);
+    await page.goto(url);
+    await page.getByText('You have no jobs.').waitFor();
+    const countPolls = async (seconds: number): Promise<number> => {
+      await page.evaluate('polls = 0');
+      for (let second = 0; second < seconds; second++) await page.clock.runFor(1_000);
+      return page.evaluate('polls');
+    };
     const setHidden = (value: boolean): Promise<void> =>
       page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
         document.dispatchEvent(new Event('visibilitychange'))`);
-    const closed = page.waitForEvent('requestfailed', (request) => request.url().endsWith('/follow'));
-    await Promise.all([closed, setHidden(true)]);
+    assert.ok((await countPolls(20)) <= 2);
+    const id = await submit('a.txt');
+    await page.clock.runFor(30_000);
+    await rowOf(page, 'a.txt').getByText('in the queue').waitFor();
+    await setHidden(true);
+    assert.equal(await countPolls(40), 0);
     await post('cancel', id);
     await setHidden(false);
     await rowOf(page, 'a.txt').getByText('Cancelled').waitFor();
@@ -282,7 +330,7 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await submit('a.txt');
     const page = await openTab();
     await rowOf(page, 'a.txt').getByText('in the queue').waitFor();
-    await logIn(name, '1h ago');
+    await logIn(name, { exp: 1 });
     await page.evaluate('document.querySelector(".cancel")?.click()');
     assert.equal(await page.getByRole('link', { name: 'Log in' }).getAttribute('href'), '/login');
     assert.equal(await page.locator('li').count(), 0);
@@ -290,33 +338,236 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await page.reload();
     await rowOf(page, 'a.txt').getByText('in the queue').waitFor();
   });
+
+  it('refuses a file above the rest of the quota before sending it, until a refund makes room', async () => {
+    await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+    const page = await openTab();
+    const row = await upload(page, 'most.txt', 'x'.repeat(QUOTA_BYTES - 30_000));
+    await row.getByText('Running on').waitFor();
+    await expectRefusal(page, 90 * 2 ** 20, 'the rest of your quota, which is 29.2 KiB.');
+    await expectRefusal(page, 30_001, 'the rest of your quota, which is 29.2 KiB.');
+    await row.getByRole('button', { name: 'Cancel' }).click();
+    await page.getByText('Ada has used 0 bytes of 1 MiB').waitFor();
+    await page.locator('#file-error:empty').waitFor({ state: 'attached' });
+  });
+
+  it('counts the waiting jobs against the quota', async () => {
+    const page = await openTab();
+    await (await upload(page, 'most.txt', 'x'.repeat(QUOTA_BYTES - 100))).getByText('in the queue').waitFor();
+    await expectRefusal(page, 101, 'which is 100 bytes after your waiting jobs.');
+  });
+
+  it('names the cause and the limit of every other refusal before sending the file', async () => {
+    const page = await openTab();
+    await expectRefusal(page, 100 * 2 ** 20 + 1, 'A file can have at most 100 MiB.');
+    await expectRefusal(page, 0, 'The file is empty.');
+    await Promise.all(Array.from({ length: 100 }, (_, index) => submit(`job-${index}.txt`)));
+    await expectRefusal(page, 1, 'at most 100 unfinished jobs');
+    const guest = await browser.newPage();
+    await guest.goto(url);
+    await expectRefusal(guest, 2, 'Log in, and then try again.');
+    await guest.close();
+  });
+
+  it('says that crashes have ended a job, and offers Retry', async () => {
+    const page = await openTab();
+    const row = await upload(page, 'a.txt');
+    for (let crash = 0; crash < 3; crash++) {
+      await row.getByText('in the queue').waitFor();
+      await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+      await row.getByText('Running on').waitFor();
+      await kill('worker');
+    }
+    await row.getByText(/Failed\. Crashes .* A retry may succeed/).waitFor();
+    await row.getByRole('button', { name: 'Retry' }).waitFor();
+  });
+
+  it('explains an unusable folder of results, and replaces the failed job at Retry', async () => {
+    await start('worker');
+    const results = join(folder, '.data/results');
+    const page = await openTab();
+    renameSync(results, `${results}.away`);
+    writeFileSync(results, '');
+    const row = await upload(page, 'a.txt');
+    try {
+      await row.getByText('Failed. The service could not store the result.').waitFor();
+    } finally {
+      rmSync(results);
+      renameSync(`${results}.away`, results);
+    }
+    assert.match(programs.get('worker').printed, /ENOTDIR/);
+    await row.getByRole('button', { name: 'Retry' }).press('Enter');
+    await page.locator('li[data-state=succeeded]:focus').waitFor();
+    assert.equal(await page.getByRole('button', { name: 'Retry' }).count(), 0);
+    assert.equal(await download(row), 'a.txt'.repeat(100));
+  });
+
+  it('offers no Retry for a job that would fail again', async () => {
+    await submit('empty.txt', '');
+    await submit('large.txt', 'x'.repeat(QUOTA_BYTES + 1));
+    rmSync(findUpload(await submit('lost.txt')));
+    await start('worker');
+    const page = await openTab();
+    await rowOf(page, 'empty.txt').getByText('Failed. The file is empty.').waitFor();
+    await rowOf(page, 'large.txt').getByText('larger than the rest of your quota').waitFor();
+    await rowOf(page, 'lost.txt').getByText('Upload the file again.').waitFor();
+    assert.equal(await page.getByRole('button', { name: 'Retry' }).count(), 0);
+  });
+
+  it('shows no error when the reply is lost for a file that fills the quota', async () => {
+    await start('worker');
+    const page = await openTab();
+    const text = 'x'.repeat(QUOTA_BYTES);
+    // The first attempt makes its job, and its connection breaks once that job is charged.
+    const loseReply = async (route: Route): Promise<void> => {
+      await submit('all.txt', text, { 'idempotency-key': route.request().headers()['idempotency-key'] });
+      await eventually(async () => assert.equal((await list())[0].state, 'succeeded'));
+      await route.abort('connectionreset');
+    };
+    await page.route('**/api/submit', loseReply, { times: 1 });
+    const repeated = page.waitForResponse('**/api/submit');
+    const row = await upload(page, 'all.txt', text);
+    assert.equal((await repeated).status(), 200);
+    await page.locator('.upload').waitFor({ state: 'hidden' });
+    await row.getByText('Done').waitFor();
+    await page.getByText('and has 0 bytes left').waitFor();
+    assert.equal(await page.textContent('#file-error'), '');
+    assert.equal((await list()).length, 1);
+  });
+
+  it('says at Download that the login has expired, and keeps nothing of the user', async () => {
+    const page = await openTabWithSecrets();
+    await logIn('expired', { exp: 1 });
+    // A poll may have removed the button already.
+    await page.evaluate('document.querySelector(".download")?.click()');
+    await page.getByText('Your login has expired.').waitFor();
+    await expectNoSecrets(page);
+  });
+
+  it('keeps nothing of a user when another one logs in', async () => {
+    const page = await openTabWithSecrets();
+    await logIn(randomUUID(), { name: 'Ben' });
+    await page.evaluate('dispatchEvent(new Event("focus"))');
+    await page.getByText('Ben has used').waitFor();
+    await expectNoSecrets(page);
+  });
+
+  it('logs a user out, stops their upload, and keeps nothing of them', async () => {
+    const page = await openTabWithSecrets();
+    await limitUplink(page, 20_000);
+    await page.setInputFiles('#file', createFile('secret.zip', 1_000_000));
+    await page.getByRole('button', { name: 'Compress' }).click();
+    await page.locator('.upload progress[value^="0."]').waitFor();
+    const stopped = page.waitForEvent('requestfailed', (request) => request.url().endsWith('/submit'));
+    await page.getByRole('button', { name: 'Log out' }).press('Enter');
+    await stopped;
+    await page.getByText('You are not logged in.').waitFor();
+    await expectNoSecrets(page);
+    assert.deepEqual(await user.cookies(), []);
+    await page.keyboard.press('Tab');
+    assert.equal(await page.evaluate('document.activeElement.textContent'), 'Log in');
+  });
+
+  it('numbers three uploads in their order while no worker lives, and starts the first one first', async () => {
+    await kill('gateway');
+    await start('gateway');
+    const page = await openTab();
+    await page.evaluate(`window.shown = [];
+      new MutationObserver(() => shown.push(document.querySelector('ul').textContent.match(/Number \\d/g) ?? []))
+        .observe(document.querySelector('ul'), { subtree: true, childList: true })`);
+    for (const number of [1, 2, 3]) await (await upload(page, `${number}.txt`)).getByText(`Number ${number}`).waitFor();
+    await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+    await rowOf(page, '1.txt').getByText('Running on').waitFor();
+    await rowOf(page, '3.txt').getByText('Number 2').waitFor();
+    for (const numbers of await page.evaluate<string[][]>('shown')) assert.equal(new Set(numbers).size, numbers.length);
+  });
+
+  it("shows no progress of a run that has died with its gateway, once the run's heartbeat is old", async () => {
+    await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+    const page = await openTab();
+    const row = await upload(page, 'a.txt');
+    await row.getByText('Running on worker-1').waitFor();
+    await kill('gateway');
+    await row.getByText('Reconnecting…').waitFor();
+    // Without a worker, any progress from now on would be the dead run's.
+    await kill('worker');
+    await page.evaluate(`window.shown = [];
+      new MutationObserver(() => shown.push(document.querySelector('li').textContent))
+        .observe(document.querySelector('li'), { subtree: true, childList: true })`);
+    await sleep(HEARTBEAT_AGE_MS);
+    await start('gateway');
+    await page.getByText(UNREACHABLE).waitFor({ state: 'hidden' });
+    assert.doesNotMatch(`${await page.evaluate('shown')}`, /Running|%/);
+    await start('worker');
+    await row.getByText('Done').waitFor();
+  });
+
+  it('finishes an upload whose gateway was killed, and a sweep removes the first part an hour later', async () => {
+    await start('worker');
+    const uploads = join(folder, '.data/uploads');
+    const listFiles = (): string[] => (existsSync(uploads) ? filesIn(uploads) : []);
+    const others = listFiles();
+    const listOwnFiles = (): string[] => listFiles().filter((path) => !others.includes(path));
+    const page = await openTab();
+    const setUplink = await limitUplink(page, 50_000);
+    const row = await upload(page, 'a.txt', 'x'.repeat(1_000_000));
+    await eventually(() => assert.ok(statSync(listOwnFiles()[0]).size > 0));
+    await kill('gateway');
+    const [part] = listOwnFiles();
+    utimesSync(part, 0, 0);
+    await setUplink(-1);
+    await start('gateway');
+    assert.equal(await download(row), 'x'.repeat(1_000_000));
+    await row.getByRole('button', { name: 'Remove' }).click();
+    await page.getByText('You have no jobs.').waitFor();
+    await eventually(() => assert.deepEqual(listOwnFiles(), []));
+  });
+
+  it('accepts a token with a numeric subject and no name', async () => {
+    const id = Date.now();
+    await logIn(id, { name: undefined });
+    await (await openTab()).getByText(`${id} has used 0 bytes`).waitFor();
+  });
+
+  it('keeps all of a name with backslashes', async () => {
+    const page = await openTab();
+    await upload(page, 'back\\slash.txt');
+    await rowOf(page, 'back_slash.txt').waitFor();
+    await upload(page, 'end\\');
+    await rowOf(page, 'end_').waitFor();
+  });
+
+  function findUpload(id: string): string {
+    return filesIn(join(folder, '.data/uploads')).find((path) => path.includes(id));
+  }
 });
 
-/** Builds the project that `rpcnet init` writes, with links to the packages of this checkout. */
-function createProject(folder: string): void {
-  for (const name of ['shared', 'jobs']) cpSync(join(REPOSITORY, 'templates', name), folder, { recursive: true });
-  mkdirSync(join(folder, 'node_modules'));
-  symlinkSync(REPOSITORY, join(folder, 'node_modules/rpcnet'));
-  for (const name of ['@types', 'ioredis', 'jose'])
-    symlinkSync(join(REPOSITORY, 'node_modules', name), join(folder, 'node_modules', name));
-  shell(`node ${REPOSITORY}/dist/cli/rpcnet.js certs && node ${REPOSITORY}/dist/cli/rpcnet-gen.js --input src`, folder);
-  shell(`export PATH="${REPOSITORY}/node_modules/.bin:$PATH" && tsc && npm run build:page`, folder);
+/** A status has no progress once its runner has been silent for this long. */
+const HEARTBEAT_AGE_MS = 3_000;
+
+function filesIn(folder: string): string[] {
+  const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
+  return entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
 }
 
-/** Submits a file with the page's form, and returns the row that its job will have. */
-async function upload(page: Page, name: string, text = name.repeat(100)): Promise<Locator> {
-  await page.locator('.upload').waitFor({ state: 'hidden' });
-  await page.setInputFiles('#file', { name, mimeType: 'text/plain', buffer: Buffer.from(text) });
-  await page.getByRole('button', { name: 'Compress' }).click();
-  return rowOf(page, name);
+/** Calls `step` between the page's check of its next file and the upload. */
+function beforeUpload(page: Page, step: () => void): Promise<unknown> {
+  return page.route(
+    '**/api/submit',
+    (route) => {
+      step();
+      return route.continue();
+    },
+    { times: 1 },
+  );
 }
 
-function rowOf(page: Page, name: string): Locator {
-  return page.locator('li', { has: page.getByRole('heading', { name, exact: true }) });
-}
-
-async function download(row: Locator): Promise<string> {
-  const button = row.getByRole('button', { name: 'Download' });
-  const [saved] = await Promise.all([row.page().waitForEvent('download'), button.click()]);
-  return gunzipSync(readFileSync(await saved.path())).toString();
+/** Returns a function that changes the limit. -1 lifts it. */
+async function limitUplink(page: Page, bytesPerSecond: number): Promise<(limit: number) => Promise<unknown>> {
+  const session = await page.context().newCDPSession(page);
+  const conditions = { offline: false, latency: 0, downloadThroughput: -1 };
+  const setLimit = (uploadThroughput: number): Promise<unknown> =>
+    session.send('Network.emulateNetworkConditions', { ...conditions, uploadThroughput });
+  await setLimit(bytesPerSecond);
+  return setLimit;
 }

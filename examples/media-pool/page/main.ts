@@ -13,9 +13,11 @@ if (!/(?:^|; )visitor=/.test(document.cookie)) {
 
 const api = createApi<typeof mediaMethods.convert>();
 const feed = new JobFeed();
-new UploadForm(document.querySelector('form')!, feed, (file) => {
-  const settings = readSettings(file);
-  return (options) => api.call('submit', { settings }, options);
+new UploadForm(document.querySelector('form')!, feed, {
+  prepare(file) {
+    const settings = readSettings(file);
+    return (options) => api.call('submit', { settings }, options);
+  },
 });
 new JobList(feed, document.querySelector('main')!);
 void feed.run();

@@ -2,8 +2,7 @@ import { fileURLToPath } from 'node:url';
 
 const api = {
   target: process.env.GATEWAY ?? 'http://127.0.0.1:8080',
-  // Vite leaves the page's response open when the gateway dies, so the page would notice only after
-  // 45 s.
+  // Vite leaves the page's response open when the gateway dies, so a download would hang.
   configure(proxy) {
     proxy.on('proxyRes', (upstream, _request, response) => upstream.on('error', () => response.destroy()));
   },

@@ -30,6 +30,15 @@ export function showProgress(parent: HTMLElement, share: number | undefined): vo
   setText(find(parent, '.percent'), share === undefined ? '' : `${Math.floor(100 * share)} %`);
 }
 
+/** Rounds down, so that the page never promises more of a quota than is left. */
+export function formatBytes(bytes: number): string {
+  const units = [bytes === 1 ? 'byte' : 'bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
+  let power = 0;
+  while (bytes >= 1024 ** (power + 1) && power < units.length - 1) power++;
+  const amount = Math.floor((10 * bytes) / 1024 ** power) / 10;
+  return `${amount.toLocaleString()}\u00a0${units[power]}`;
+}
+
 /** Has the browser ask before the tab closes, until `work` has ended. */
 export async function keepTabOpen<T>(work: Promise<T>): Promise<T> {
   const warn = (event: Event): void => event.preventDefault();

@@ -1,5 +1,5 @@
 /** What the buttons of a job do. */
-import { api, explain, hasCode, TIMEOUT_MS, untilAnswered } from './api.ts';
+import { api, explain, hasCode, LOG_IN_FIRST, TIMEOUT_MS, untilAnswered } from './api.ts';
 
 export interface Outcome {
   /** Why the action could not be done, for users. */
@@ -17,15 +17,15 @@ export async function cancel(id: string): Promise<Outcome> {
   }
 }
 
+/** Replaces a failed job with a new one. The failed job is removed, because it cannot be retried a second time. */
 export async function retry(id: string): Promise<Outcome> {
   try {
     const next = await untilAnswered(() => api.call('retry', { id }, OPTIONS));
-    // A job has only one retry, so a second request returns the first one's job.
-    if (next.state === 'failed') return { problem: 'This job was retried before. Retry the newer job instead.' };
-    return { nextId: next.id };
+    return { ...(await remove(id)), nextId: next.id };
   } catch (error) {
-    const isGone = api.isError(error) && !error.details && hasCode(error, 'NOT_FOUND', 'FAILED_PRECONDITION');
-    return { problem: isGone ? 'The file is no longer stored. Upload it again.' : explain(error) };
+    if (hasCode(error, 'NOT_FOUND')) return { problem: 'The job has expired, or was retried or removed in another tab.' };
+    const isGone = hasCode(error, 'FAILED_PRECONDITION', 'ALREADY_EXISTS', 'DATA_LOSS');
+    return { problem: isGone ? 'The job cannot be retried. Upload the file again.' : explain(error) };
   }
 }
 
@@ -42,6 +42,7 @@ export async function remove(id: string): Promise<Outcome> {
 export async function download(id: string): Promise<Outcome> {
   const href = `/api/download?${new URLSearchParams({ id })}`;
   const response = await fetch(href, { method: 'HEAD', signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => undefined);
+  if (response?.status === 401) return { problem: LOG_IN_FIRST };
   if (response?.status === 404) return { problem: 'The result has expired. Upload the file again.' };
   if (!response?.ok) return { problem: 'The download could not start. Try again later.' };
   // With the attribute `download`, even an error cannot replace the page.

@@ -1,7 +1,8 @@
 /** Shows the jobs of a feed, with their buttons. */
-import { createElement, find, keepTabOpen, setHidden, setText, showProgress } from './elements.ts';
+import { fileOf, type Job } from './api.ts';
+import { createElement, find, formatBytes, keepTabOpen, setHidden, setText, showProgress } from './elements.ts';
 import { cancel, download, type Outcome, remove, retry } from './job-actions.ts';
-import { isOpen, type Job, type JobFeed } from './job-feed.ts';
+import { isOpen, type JobFeed } from './job-feed.ts';
 
 export class JobList {
   readonly #feed: JobFeed;
@@ -15,7 +16,15 @@ export class JobList {
     this.#feed = feed;
     parent.append(this.#section);
     feed.addEventListener('change', () => this.#render());
+    feed.addEventListener('userleft', () => this.#clear());
     find(this.#section, '.older').onclick = () => feed.showOlder();
+    this.#render();
+  }
+
+  #clear(): void {
+    this.#pending.clear();
+    setText(find(this.#section, '.alert'), '');
+    setText(find(this.#section, '.news'), '');
     this.#render();
   }
 
@@ -38,14 +47,16 @@ export class JobList {
     const isEmpty = connection === 'online' && jobs.size === 0;
     setText(find(this.#section, '.connection'), isEmpty ? 'You have no jobs.' : CONNECTION_TEXTS[connection]);
     this.#section.dataset.connection = connection;
-    setHidden(find(this.#section, '.login'), connection !== 'loggedOut', this.#heading);
+    setHidden(find(this.#section, '.login'), connection !== 'loggedOut' && connection !== 'expired', this.#heading);
     setHidden(find(this.#section, '.older'), !hasOlder || jobs.size === 0, (list.lastElementChild ?? this.#heading) as HTMLElement);
   }
 
-  #createRow({ status }: Job): HTMLElement {
-    const { id, label = 'Unnamed file', submittedAt } = status;
+  #createRow(job: Job): HTMLElement {
+    const { id, submittedAt } = job;
+    const { name: label, bytes } = fileOf(job);
     const row = createElement(ROW);
     setText(find(row, 'h3'), label);
+    setText(find(row, '.size'), bytes === undefined ? '' : `${formatBytes(bytes)}, `);
     setText(find(row, 'time'), new Date(submittedAt).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' }));
     find(row, 'progress').setAttribute('aria-label', label);
     for (const action of ACTIONS) {
@@ -60,22 +71,22 @@ export class JobList {
   }
 
   #renderRow(row: HTMLElement, job: Job): void {
-    const { id, state, label } = job.status;
+    const { id, state, progress } = job;
     const pending = this.#pending.get(id);
-    const isUnknown = isOpen(job.status) && this.#feed.connection !== 'online';
+    const isUnknown = isOpen(job) && (this.#feed.connection !== 'online' || hasLostProgress(job));
     const text = isUnknown ? 'Reconnecting…' : describe(job);
     // Screen readers hear of a job's end, but not of each position and percentage.
-    const hasJustEnded = row.dataset.state !== undefined && row.dataset.state !== state && !isOpen(job.status);
-    if (hasJustEnded) setText(find(this.#section, '.news'), `${label}: ${text}`);
+    const hasJustEnded = row.dataset.state !== undefined && row.dataset.state !== state && !isOpen(job);
+    if (hasJustEnded) setText(find(this.#section, '.news'), `${fileOf(job).name}: ${text}`);
     row.dataset.state = state;
     setText(find(row, '.state'), pending?.pendingText ?? text);
     const hasBar = state === 'running' && !isUnknown && !pending;
-    const done = job.progress?.done ?? 1;
+    const done = progress?.kind === 'progress' ? progress.done : 1;
     find(row, 'progress').hidden = !hasBar;
     showProgress(row, hasBar && done < 1 ? done : undefined);
-    for (const { name, states } of ACTIONS) {
+    for (const { name, isOffered } of ACTIONS) {
       const button = find(row, `.${name.toLowerCase()}`);
-      setHidden(button, !states.includes(state), row);
+      setHidden(button, !isOffered(job), row);
       // A disabled button would lose the focus.
       button.setAttribute('aria-disabled', String(pending !== undefined));
     }
@@ -90,44 +101,70 @@ export class JobList {
     const work = action.run(id);
     // Some browsers take a download for leaving the page.
     const { problem, nextId = '' } = await (action.run === download ? work : keepTabOpen(work));
+    // The user has left in the meantime.
+    if (!this.#pending.has(id)) return;
     if (problem) setText(alert, `${label}: ${problem}`);
+    const hasFocus = this.#rows.get(id)?.contains(document.activeElement);
     const reloaded = this.#feed.reload();
     if (!problem) await reloaded;
     this.#pending.delete(id);
     this.#render();
-    if (this.#rows.get(id)?.contains(document.activeElement)) this.#rows.get(nextId)?.focus();
+    if (hasFocus) this.#rows.get(nextId)?.focus();
   }
 }
 
-function describe({ status, progress, reason = '' }: Job): string {
-  switch (status.state) {
+/** The list leaves out the progress of a run whose gateway has fallen silent, until another gateway takes the job over. */
+function hasLostProgress({ state, progress, items, firstItemOfRun = 0 }: Job): boolean {
+  return state === 'running' && progress === undefined && items > firstItemOfRun;
+}
+
+function describe({ state, position, progress, code = 'UNKNOWN', error }: Job): string {
+  switch (state) {
     case 'waiting':
-      return status.position ? `Number ${status.position} in the queue` : 'Waiting';
+      return position ? `Number ${position} in the queue` : 'Waiting';
     case 'running':
       if (progress === undefined) return 'Running';
-      return progress.done < 1 ? `Running on ${progress.worker}` : 'Finishing';
+      return progress.kind === 'progress' && progress.done < 1 ? `Running on ${progress.worker}` : 'Finishing';
     case 'succeeded':
       return 'Done';
     case 'failed':
-      return `Failed. ${reason}`;
+      return `Failed. ${error?.details?.reason ?? FAILURE_TEXTS[code] ?? FAULT_TEXT}`;
     case 'cancelled':
       return 'Cancelled';
   }
 }
 
+function mayRetry({ state, code = 'UNKNOWN' }: Job): boolean {
+  return state === 'failed' && !FINAL_CODES.includes(code);
+}
+
+/** With these codes, a retry would fail in the same way. So give one of them to each error of yours that a file itself causes. */
+const FINAL_CODES = ['INVALID_ARGUMENT', 'OUT_OF_RANGE', 'RESOURCE_EXHAUSTED', 'FAILED_PRECONDITION', 'DATA_LOSS'];
+
+/** For the errors that have no `reason`. */
+const FAILURE_TEXTS: Record<string, string> = {
+  ABORTED: 'Crashes or an outage of the service have interrupted the job too often. A retry may succeed.',
+  DEADLINE_EXCEEDED: 'The job has taken longer than the service allows. A retry may be faster.',
+  INVALID_ARGUMENT: 'The service cannot process this file.',
+  OUT_OF_RANGE: 'The service cannot process this file.',
+  RESOURCE_EXHAUSTED: 'The job has exceeded a limit of the service.',
+  FAILED_PRECONDITION: 'The service can no longer run this job. Upload the file again.',
+  DATA_LOSS: 'The service has lost the data of this job. Upload the file again.',
+};
+const FAULT_TEXT = 'A fault in the service has stopped the job. A retry may succeed later.';
+
 interface Action {
   name: string;
-  /** The states in which a job has this button. */
-  states: Job['status']['state'][];
+  isOffered(job: Job): boolean;
   pendingText?: string;
   run(id: string): Promise<Outcome>;
 }
 
 const ACTIONS: Action[] = [
-  { name: 'Cancel', states: ['waiting', 'running'], pendingText: 'Cancelling…', run: cancel },
-  { name: 'Download', states: ['succeeded'], run: download },
-  { name: 'Retry', states: ['failed'], pendingText: 'Submitting again…', run: retry },
-  { name: 'Remove', states: ['succeeded', 'failed', 'cancelled'], pendingText: 'Removing…', run: remove },
+  { name: 'Cancel', isOffered: isOpen, pendingText: 'Cancelling…', run: cancel },
+  { name: 'Download', isOffered: ({ state }) => state === 'succeeded', run: download },
+  { name: 'Retry', isOffered: mayRetry, pendingText: 'Submitting again…', run: retry },
+  { name: 'Remove', isOffered: (job) => !isOpen(job), pendingText: 'Removing…', run: remove },
 ];
 
 const CONNECTION_TEXTS = {
@@ -135,6 +172,7 @@ const CONNECTION_TEXTS = {
   online: '',
   offline: 'The service cannot be reached. This page keeps trying.',
   loggedOut: 'You are not logged in.',
+  expired: 'Your login has expired.',
 };
 
 const SECTION = `<section class="jobs">
@@ -151,7 +189,7 @@ const SECTION = `<section class="jobs">
 
 const ROW = `<li tabindex="-1">
   <h3 dir="auto"></h3>
-  <time class="hint"></time>
+  <p class="hint"><span class="size"></span><time></time></p>
   <p class="status"><span class="state"></span><span class="percent"></span></p>
   <progress></progress>
   <div class="actions"></div>

@@ -15,14 +15,14 @@ export function compressor(worker: string): CompressionHandler {
   return {
     async *compress(file, { tenant, jobId, signal }) {
       if (!tenant || !jobId) throw new RpcError('FAILED_PRECONDITION', 'compress runs only as a job');
-      const folder = await createWorkFolder(jobId);
+      const folder = await createWorkFolder(jobId).catch(throwExplained);
       const input = join(folder, 'input');
       const output = join(folder, 'output');
       try {
         // The price and the progress depend on the size, which is known once the whole file is here.
         await writeFile(input, file, { signal });
         const { size: bytes } = await stat(input);
-        if (bytes === 0) throw compressionError({ reason: 'The file is empty.' });
+        if (bytes === 0) throw compressionError({ reason: 'The file is empty.' }, { code: 'INVALID_ARGUMENT' });
         await charge(tenant, jobId, bytes);
 
         for await (const done of gzip(input, output, { bytes, signal })) yield { kind: 'progress', worker, done };
@@ -30,11 +30,20 @@ export function compressor(worker: string): CompressionHandler {
         const { size: compressedBytes } = await stat(output);
         await saveResult(jobId, output);
         yield { kind: 'finished', bytes, compressedBytes };
+      } catch (error) {
+        throwExplained(error);
       } finally {
         await rm(folder, { recursive: true, force: true, maxRetries: 3 });
       }
     },
   };
+}
+
+/** Gives a reason to a failure of the disk, such as a folder that is full or not writable. */
+function throwExplained(error: unknown): never {
+  if (!(error instanceof Error && 'syscall' in error)) throw error;
+  console.error(`A job cannot use the data folder: ${error.message}`);
+  throw compressionError({ reason: 'The service could not store the result. A retry may succeed later.' }, { code: 'INTERNAL' });
 }
 
 /** The work itself, which you replace with yours. It yields the share that is done, four times a second. */
