@@ -4,7 +4,7 @@ import { RpcError } from 'rpcnet';
 import { joinCluster } from 'rpcnet/cluster';
 import { HttpGateway } from 'rpcnet/http';
 import { Jobs } from 'rpcnet/jobs';
-import { mediaMethods, type Step } from './generated/media/index.ts';
+import { mediaMethods, type Settings, type Step } from './generated/media/index.ts';
 import { resultsMethods, resultsService } from './generated/results/index.ts';
 import { readResult, removeOldResults } from './storage.ts';
 
@@ -30,6 +30,12 @@ async function findResult(id: string, tenant: string): Promise<Extract<Step, { k
   return last;
 }
 
+/** Names the settings too, so that two conversions of one file can be told apart. */
+function toLabel({ name, output, seconds }: Settings): string {
+  const label = `${name.slice(0, 255) || 'file'} to ${output.toUpperCase()}`;
+  return seconds === undefined ? label : `${label}, first ${seconds} s`;
+}
+
 const results = resultsService({
   async *download(id, { tenant = '' }) {
     const { key } = await findResult(id, tenant);
@@ -46,7 +52,7 @@ const gateway = new HttpGateway(results, {
   },
 });
 gateway.routes('/api', jobs.methods, {
-  submit: ({ file }) => ({ label: file?.name?.slice(0, 255) || 'file' }),
+  submit: ({ request }) => ({ label: toLabel(request.settings) }),
   follow: true,
   list: true,
   cancel: true,

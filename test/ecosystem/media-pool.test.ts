@@ -1,6 +1,6 @@
 // examples/media-pool as its README starts it, with real Redis, ffmpeg and FastAPI, and its page in Chromium.
 import assert from 'node:assert/strict';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { after, afterEach, before, describe, it } from 'node:test';
@@ -68,9 +68,23 @@ describe('examples/media-pool', {
     await Promise.all(victims.map(({ ended }) => ended));
   }
 
+  /** The temporary folders of the workers. */
+  function conversions(): string[] {
+    return readdirSync(folder).filter((name) => name.startsWith('convert-'));
+  }
+
+  /** The workers that have run the page's job, in order. */
+  async function listWorkers(page: Page): Promise<string[]> {
+    const [{ id }] = await listJobs(page);
+    const events = await (await page.request.get(`${url}/api/follow?id=${id}`)).text();
+    return [...new Set(events.match(/worker-\d/g))];
+  }
+
   before(async () => {
     shell(`${RPCNET} certs`, folder);
     shell(`ffmpeg -f lavfi -i testsrc=rate=25 -f lavfi -i sine -t ${FRAMES / 25} -preset ultrafast film.mp4`, folder);
+    shell('ffmpeg -stream_loop 1 -i film.mp4 -c copy -an slow.mp4', folder);
+    shell('ffmpeg -f lavfi -i testsrc=rate=1:size=32x32 -t 1200 -preset ultrafast long.mp4', folder);
     const [http, seed, python, web, redis] = await freePorts(5);
     url = `http://127.0.0.1:${web}`;
     const vite = (command) => `${TOOLS}/.bin/vite ${command} ${EXAMPLE}/page --outDir ${folder}/page`;
@@ -143,7 +157,47 @@ describe('examples/media-pool', {
 
   it('says that a video lacks the sound to extract', async () => {
     shell('ffmpeg -i film.mp4 -c copy -an silent.mp4', folder);
-    await (await submit('mp3', 'silent.mp4')).locator('li').getByText('It may have no sound.').waitFor();
+    await (await submit('mp3', 'silent.mp4')).locator('li').getByText('This file has no sound.').waitFor();
+  });
+
+  it('says that a song has no video, with or without a cover', async () => {
+    shell('ffmpeg -i film.mp4 -vn song.mp3 -frames:v 1 cover.png', folder);
+    shell('ffmpeg -i song.mp3 -i cover.png -map 0 -map 1 -c copy covered.mp3', folder);
+    for (const file of ['song.mp3', 'covered.mp3']) {
+      await (await submit('mp4', file)).locator('li').getByText('Failed. This file has no video.').waitFor();
+    }
+  });
+
+  it('fails the first third of a video, and offers neither Download nor Retry', async () => {
+    shell('ffmpeg -i film.mp4 -c copy -movflags +faststart fast.mp4', folder);
+    const bytes = readFileSync(join(folder, 'fast.mp4'));
+    writeFileSync(join(folder, 'third.mp4'), bytes.subarray(0, bytes.length / 3));
+    const page = await submit('mp4', 'third.mp4');
+    await page.locator('li').getByText('Failed. The file is damaged or incomplete.').waitFor();
+    assert.equal(await page.getByRole('button', { name: /Download|Retry/ }).count(), 0);
+  });
+
+  it('shows the progress of a WebM that does not state its duration', async () => {
+    shell('ffmpeg -i film.mp4 -c:v libvpx -deadline realtime -an -live 1 recording.webm', folder);
+    const page = await submit('mp4', 'recording.webm');
+    await waitForConversion(page);
+    assert.equal(countFrames(await download(page)), FRAMES);
+  });
+
+  it('names the format and the length in each row of one file', async () => {
+    const page = await submit('mp4', 'film.mp4', (page) => page.fill('#seconds', '1'));
+    for (const [index, output] of ['mp3', 'svg'].entries()) {
+      await page.locator('li').nth(index).waitFor();
+      await page.locator('.upload').waitFor({ state: 'hidden' });
+      await page.selectOption('select', output);
+      await page.setInputFiles('#file', join(folder, 'film.mp4'));
+      await page.click('[type=submit]');
+    }
+    await page.getByRole('button', { name: 'Download' }).nth(2).waitFor({ timeout: 90_000 });
+    assert.deepEqual(
+      await page.locator('li h3').allTextContents(),
+      ['SVG', 'MP3', 'MP4'].map((format) => `film.mp4 to ${format}, first 1 s`),
+    );
   });
 
   it('converts an MPEG-TS video, and names the download after it', async () => {
@@ -185,12 +239,10 @@ describe('examples/media-pool', {
   it('stops ffmpeg with Cancel, and has no result to download', async () => {
     const page = await submit('mp4', 'film.mp4');
     await waitForConversion(page);
-    const conversions = () => readdirSync(folder).filter((name) => name.startsWith('convert-'));
     assert.equal(conversions().length, 1);
     await page.click('.cancel');
     await page.locator('li').getByText('Cancelled').waitFor();
-    for (let tries = 0; conversions().length > 0; tries++)
-      await sleep(tries < 300 ? 100 : assert.fail('ffmpeg runs on'));
+    await until(() => conversions().length === 0, 'ffmpeg has ended');
     assert.equal(await page.isVisible('.download'), false);
     const [{ id }] = await listJobs(page);
     assert.equal((await page.request.get(`${url}/api/download?id=${id}`)).status(), 404);
@@ -219,7 +271,6 @@ describe('examples/media-pool', {
   });
 
   it('shows the place in the queue, also after a reload, and moves up when a job is cancelled', async () => {
-    shell('ffmpeg -f lavfi -i testsrc=rate=1:size=32x32 -t 1200 -preset ultrafast long.mp4', folder);
     const running = [await submit('mp4', 'long.mp4'), await submit('mp4', 'long.mp4')];
     for (const page of running) await page.getByText('Running on').waitFor();
     const first = await submit('mp4', 'film.mp4');
@@ -240,6 +291,48 @@ describe('examples/media-pool', {
     assert.equal(countFrames(await download(second)), FRAMES);
   });
 
+  it('finishes the job at a worker whose process group gets Ctrl+C', async () => {
+    const page = await submit('mp4', 'film.mp4');
+    const worker = await waitForConversion(page);
+    programs.get(worker).interrupt();
+    assert.equal(countFrames(await download(page)), FRAMES);
+    assert.deepEqual(await listWorkers(page), [worker]);
+    await programs.get(worker).ended;
+    await startWorker(worker);
+  });
+
+  it('runs the job again when each process of its worker gets SIGTERM, as from systemd', async () => {
+    const page = await submit('mp4', 'slow.mp4');
+    const worker = await waitForConversion(page);
+    const { pid, ended } = programs.get(worker);
+    for (const target of [pid, ...listChildren(pid)]) terminate(target);
+    assert.equal(countFrames(await download(page)), 2 * FRAMES);
+    assert.deepEqual(await listWorkers(page), [worker, otherWorker(worker)]);
+    await ended;
+    await startWorker(worker);
+  });
+
+  it("ends a killed worker's ffmpeg, and removes its files but not a live worker's when a worker starts", async () => {
+    const pages = [await submit('mp4', 'long.mp4'), await submit('mp4', 'long.mp4')];
+    for (const page of pages) await page.getByText('Running on').waitFor();
+    const { pid } = programs.get('worker-1');
+    const isConverting = (name: string): boolean => existsSync(join(folder, name, 'out'));
+    await until(() => conversions().filter(isConverting).length === 2, 'both workers convert');
+    const abandoned = conversions().find((name) => name.includes(`-${pid}-`));
+    const live = conversions().find((name) => name !== abandoned);
+    const children = listChildren(pid);
+    await kill('worker-1');
+    await until(() => !children.some(isRunning), 'ffmpeg has ended');
+    assert.ok(conversions().includes(abandoned));
+    await startWorker('worker-1');
+    assert.ok(!conversions().includes(abandoned));
+    assert.ok(isConverting(live));
+    for (const page of pages) {
+      await page.click('.cancel');
+      await page.locator('li').getByText('Cancelled').waitFor();
+    }
+  });
+
   it('delivers every frame to a new tab after the tab was closed, and the gateway and the worker were killed', async () => {
     const page = await submit('mp4', 'film.mp4');
     const victim = await waitForConversion(page);
@@ -251,9 +344,7 @@ describe('examples/media-pool', {
     const path = await download(tab);
     assert.deepEqual([basename(path), countFrames(path)], ['film.mp4', FRAMES]);
     // The job was interrupted, and the other worker has finished it.
-    const [{ id }] = await listJobs(tab);
-    const events = await (await tab.request.get(`${url}/api/follow?id=${id}`)).text();
-    assert.deepEqual([...new Set(events.match(/worker-\d/g))], [victim, otherWorker(victim)]);
+    assert.deepEqual(await listWorkers(tab), [victim, otherWorker(victim)]);
     await startWorker(victim);
   });
 
@@ -289,6 +380,27 @@ describe('examples/media-pool', {
 async function waitForConversion(page) {
   await page.waitForFunction('document.querySelector("li progress")?.value > 0.1');
   return /worker-\d/.exec(await page.textContent('li .state'))[0];
+}
+
+async function until(isTrue: () => boolean, what: string): Promise<void> {
+  for (let tries = 0; !isTrue(); tries++) {
+    assert.ok(tries < 600, `Expected that ${what}`);
+    await sleep(100);
+  }
+}
+
+function listChildren(pid: number): number[] {
+  return shell(`pgrep -P ${pid}`).trim().split('\n').map(Number);
+}
+
+/** A zombie has ended too. In a container, no process may be there to collect it. */
+function isRunning(pid: number): boolean {
+  return /^[^Z]/.test(shell(`ps -o stat= -p ${pid} || true`).trim());
+}
+
+/** A child may have ended since it was listed, because of the signal to another process. */
+function terminate(pid: number): void {
+  shell(`kill -TERM ${pid} || true`);
 }
 
 function otherWorker(name) {
