@@ -10,9 +10,30 @@ export async function serve(port) {
     root: 'site',
     appType: 'mpa',
     preview: { host: '127.0.0.1', port, strictPort: true },
-    plugins: [{ name: 'not-found-page', configurePreviewServer: addNotFoundPage }],
+    plugins: [
+      { name: 'slash-redirects', configurePreviewServer: addSlashRedirects },
+      { name: 'not-found-page', configurePreviewServer: addNotFoundPage },
+    ],
   });
   process.stdout.write(`The manual is at http://127.0.0.1:${port}/\n`);
+}
+
+/** Redirects an address that lacks a slash at its end, or has one too many. VitePress would show an empty article there. */
+function addSlashRedirects({ middlewares }) {
+  middlewares.use((request, response, next) => {
+    const [, path, query] = /^([^?]*)(.*)$/.exec(request.url);
+    const page = findIntendedPage(path);
+    return page === undefined ? next() : redirect(response, page + query);
+  });
+}
+
+function findIntendedPage(path) {
+  // A browser takes an address that begins with two slashes for another host.
+  if (/^\/[/\\]/.test(path) || isPage(`${path}.html`)) return undefined;
+  const isFolder = isPage(`${path}/index.html`);
+  if (!path.endsWith('/')) return isFolder ? `${path}/` : undefined;
+  const file = path.replace(/(\.html)?\/+$/, '.html');
+  return !isFolder && isPage(file) ? file : undefined;
 }
 
 /** Vite's own 404 response is empty, so a browser would show its error page. */
@@ -21,10 +42,11 @@ function addNotFoundPage({ middlewares }) {
   // into `/page.html`. The second one throws for an address with a broken percent-encoding.
   return () => {
     middlewares.use((request, response, next) => (isPage(request.url) ? next() : sendNotFoundPage(response)));
-    // Connect recognizes a handler of errors by its four parameters.
+    // The scripts of VitePress also throw at an address that they cannot decode, so the browser must
+    // leave it. Connect recognizes a handler of errors by its four parameters.
     // biome-ignore lint/complexity/useMaxParams: Connect sets the parameters
     middlewares.use((error, _request, response, next) =>
-      error instanceof URIError ? redirectToNotFoundPage(response) : next(error),
+      error instanceof URIError ? redirect(response, '/not-found') : next(error),
     );
   };
 }
@@ -39,8 +61,7 @@ function sendNotFoundPage(response) {
   response.end(readFileSync(join(BUILT_SITE, '404.html')));
 }
 
-/** The scripts of VitePress also throw at an address that they cannot decode, so the browser must leave it. */
-function redirectToNotFoundPage(response) {
-  response.writeHead(302, { location: '/not-found' });
+function redirect(response, location) {
+  response.writeHead(302, { location });
   response.end();
 }

@@ -114,6 +114,48 @@ describe('the site of the manual', needs('chromium'), () => {
       assert.equal((await page.request.get(path)).status(), 200, path);
   });
 
+  for (const [path, target, heading] of [
+    ['/api', '/api/', /^API reference/],
+    ['/api/rpcnet/jobs?from=chat', '/api/rpcnet/jobs/?from=chat', /^rpcnet\/jobs/],
+    ['/docs/reference/jobs/#options', '/docs/reference/jobs.html#options', /^Jobs/],
+    ['/docs/reference/jobs.html/', '/docs/reference/jobs.html', /^Jobs/],
+  ])
+    it(`redirects ${path} to its page`, async () => {
+      const response = await page.goto(path, { waitUntil: 'networkidle' });
+      assert.equal(response?.status(), 200);
+      assert.equal(page.url(), `http://127.0.0.1:${port}${target}`);
+      assert.match(await page.locator('.vp-doc h1').textContent(), heading);
+    });
+
+  for (const [term, type] of [
+    ['resume', 'StreamOptions'],
+    ['capacity', 'RegisterOptions'],
+  ])
+    it(`lists ${type} among the first five results of a search for "${term}"`, async () => {
+      await page.goto('/', { waitUntil: 'networkidle' });
+      await page.getByRole('button', { name: 'Search' }).click();
+      await page.getByRole('searchbox').fill(term);
+      const href = `/api/rpcnet/interfaces/${type}.html#${term}`;
+      await page.locator(`.results > li:nth-child(-n + 5) > a[href="${href}"]`).waitFor();
+    });
+
+  it('links a call option that a doc comment names', async () => {
+    await page.goto('/api/rpcnet/jobs/interfaces/JobsOptions.html', { waitUntil: 'networkidle' });
+    await page.locator('.vp-doc p').getByRole('link', { name: 'resume', exact: true }).click();
+    await page.waitForURL('/api/rpcnet/interfaces/StreamOptions.html#resume');
+    await page.locator('h3#resume').waitFor();
+  });
+
+  it('links each page of the manual that a doc comment names', async () => {
+    assert.deepEqual(
+      findInApiPages((markdown) => markdown.match(/(?<!\]\(\/)docs\/[\w/-]+\.md/g) ?? []),
+      [],
+    );
+    await page.goto('/api/rpcnet/interfaces/StreamOptions.html', { waitUntil: 'networkidle' });
+    await page.locator('.vp-doc a[href="/docs/reference/retries.html"]').first().click();
+    await page.waitForURL('/docs/reference/retries.html');
+  });
+
   it('has the doc comments as reference', async () => {
     await page.goto('/api/rpcnet/cluster/');
     await page.getByRole('link', { name: 'JoinOptions', exact: true }).first().click();
