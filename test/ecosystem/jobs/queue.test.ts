@@ -97,6 +97,22 @@ describe('the queue of jobs', TOGETHER, () => {
     assert.ok(longestWaitOf('acme', scene.starts()) <= 2, `${namesOf(scene.starts())}`);
   });
 
+  it('keeps the order of jobs that a runner has taken one by one, and then put back', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const worker = await scene.worker({ capacity: 2 });
+    const jobs = scene.jobs('render');
+    const submitted = [];
+    for (const name of ['a', 'b']) {
+      submitted.push(await jobs.submit({ name, waits: true }, ACME));
+      await until(() => scene.starts(name).length, 1);
+    }
+    submitted.push(await jobs.submit({ name: 'c' }, ACME));
+    await worker.close({ graceMs: 0 });
+    const positions = () => Promise.all(submitted.map(async ({ id }) => (await jobs.status(id, ACME)).position));
+    await until(async () => (await positions()).every(Boolean));
+    assert.deepEqual(await positions(), [1, 2, 3]);
+  });
+
   it('serves jobs in order of arrival when its turns have run out, until it is empty', LIMITED, async (t) => {
     const scene = await startScene(t);
     const jobs = scene.jobs('charge', { runs: false });
