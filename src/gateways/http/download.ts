@@ -1,4 +1,4 @@
-import { expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
 import { isBytes } from '../../rpc/wire/values/built-ins.ts';
@@ -14,16 +14,23 @@ export interface DownloadOptions {
    * control characters are replaced with `_`.
    */
   readonly fileName?: string | undefined;
+  /**
+   * The exact size of the file, with which a browser shows how much is left. The download fails if
+   * the method sends more or fewer bytes.
+   */
+  readonly sizeBytes?: number | undefined;
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for a wrong option */
 export function downloadHeaders(options: DownloadOptions): Record<string, string> {
-  expectNames('download', options, { contentType: true, fileName: true });
-  const { contentType = 'application/octet-stream', fileName = '' } = options;
+  expectNames('download', options, { contentType: true, fileName: true, sizeBytes: true });
+  const { contentType = 'application/octet-stream', fileName = '', sizeBytes } = options;
   if (typeof contentType !== 'string' || !/^[\w.+-]+\/[\w.+-]+(?: *;[ -~]*)?$/u.test(contentType))
     throw invalidArgument('download.contentType', 'a media type such as video/mp4', contentType);
   if (typeof fileName !== 'string') throw invalidArgument('download.fileName', 'a string', fileName);
+  if (sizeBytes !== undefined) expectInteger('download.sizeBytes', sizeBytes, 0);
   return {
+    ...(sizeBytes !== undefined && { 'content-length': `${sizeBytes}` }),
     'content-type': contentType,
     'content-disposition': contentDisposition(fileName),
     'x-accel-buffering': 'no',
@@ -80,6 +87,34 @@ export async function openDownload(
     [Symbol.asyncIterator]: () => body,
   };
   return body;
+}
+
+/**
+ * Fails unless the items have exactly this many bytes. A client takes a response of that length for
+ * complete, so the last chunk waits until the method has ended.
+ */
+export function withExactSize(items: AsyncIterator<unknown>, sizeBytes: number): AsyncIterator<unknown> {
+  let remainingBytes = sizeBytes;
+  const sizeError = (found: string): RpcError =>
+    new RpcError('INTERNAL', `The route's download has sizeBytes ${sizeBytes}, but the method has sent ${found}`);
+  const readChunk = async (): Promise<IteratorResult<unknown>> => {
+    const result = await items.next();
+    if (result.done && remainingBytes > 0) throw sizeError(`only ${sizeBytes - remainingBytes}`);
+    if (isBytes(result.value)) remainingBytes -= result.value.length;
+    if (remainingBytes >= 0) return result;
+    await items.return?.();
+    throw sizeError('more');
+  };
+  return {
+    async next() {
+      const result = await readChunk();
+      let hasEnded = result.done;
+      // After the last byte, only empty chunks can follow without an error.
+      while (remainingBytes === 0 && !hasEnded) hasEnded = (await readChunk()).done;
+      return result;
+    },
+    return: async () => (await items.return?.()) ?? DONE,
+  };
 }
 
 /** Puts the chunks of a download into the frames that `httpClient` expects. See `DOWNLOAD_TYPE`. */

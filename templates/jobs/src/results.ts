@@ -30,6 +30,12 @@ export async function readResult(jobId: string): Promise<AsyncIterable<Uint8Arra
   return file.createReadStream();
 }
 
+/** Returns undefined for a job without a result. */
+export async function readResultSize(jobId: string): Promise<number | undefined> {
+  const stats = await stat(join(folder, jobId)).catch(() => undefined);
+  return stats?.size;
+}
+
 export function removeResult(jobId: string): Promise<void> {
   return rm(join(folder, jobId), { force: true });
 }

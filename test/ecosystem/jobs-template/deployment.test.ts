@@ -162,7 +162,9 @@ describe('a deployment of the template jobs', { skip }, () => {
     assert.equal(first.id, second.id);
     for (const user of users) {
       await user.waitForEnd(first.id);
-      assert.equal((await user.read(`download?id=${first.id}`)).status, 200);
+      const result = await user.send(`download?id=${first.id}`);
+      assert.equal(result.status, 200);
+      assert.equal(Number(result.headers.get('content-length')), (await result.arrayBuffer()).byteLength);
       assert.equal(await user.usedBytes(), 5);
     }
   });
