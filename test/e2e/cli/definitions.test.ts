@@ -2,7 +2,8 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { createDevelopmentCertificates, Server } from 'rpcnet';
+import { createDevelopmentCertificates, defineService, Server } from 'rpcnet';
+import { z } from 'zod';
 import { greetingService } from '../../../examples/greeting/generated/greeting/index.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 
@@ -90,5 +91,24 @@ describe('a command at a node without methods', () => {
       assert.match((await run(command, address, ...args)).text, /has no methods.*--to role=worker/s);
       assert.match((await run(command, aloneAddress, ...args)).text, /has no methods\n$/);
     }
+  });
+});
+
+describe('rpcnet call --to, in a cluster of several services', () => {
+  it('chooses a worker that has the service, also if its name begins with that of another', async (t) => {
+    const seed = await startCluster(t, []);
+    const names = ['shop', 'shop.Cart', 'Mail'];
+    for (const name of names) {
+      const server = new Server({ ...node, ca: ca.cert, transport: 'tls' });
+      t.after(() => server.close({ graceMs: 0 }));
+      server.register(defineService(name, { who: { output: z.string() } }).implement({ who: () => `I am ${name}` }));
+      await server.listen('127.0.0.1:0');
+      await server.enableCluster({ profile: 'local', seeds: [seed], tags: { role: 'worker' } });
+    }
+    for (const name of names)
+      assert.deepEqual(await run('call', seed, `${name}.who`, '--to', 'role=worker'), {
+        code: 0,
+        text: `"I am ${name}"\n`,
+      });
   });
 });
