@@ -1,9 +1,11 @@
 // Needs its own process: it traces all calls of the process.
 import assert from 'node:assert/strict';
 import { beforeEach, describe, it } from 'node:test';
-import { propagation } from '@opentelemetry/api';
+import { propagation, SpanKind, SpanStatusCode } from '@opentelemetry/api';
 import { ParentBasedSampler, SamplingDecision } from '@opentelemetry/sdk-trace-node';
+import { z } from 'zod';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { defineService, passOn } from '../../../../src/index.ts';
 import { Server } from '../../../../src/node/server.ts';
 import { traceRpcNet } from '../../../../src/opentelemetry.ts';
 import type { CallContext } from '../../../../src/rpc/call-context.ts';
@@ -348,3 +350,25 @@ async function readSome(items: AsyncIterable<unknown>, most: number): Promise<vo
   let read = 0;
   for await (const _ of items) if (++read === most) return;
 }
+
+describe('the span of a handler that uses passOn', () => {
+  const error = z.object({ kind: z.literal('declined') });
+  const method = { input: z.string(), output: z.string() };
+  const Payments = defineService('Payments', { charge: method }, { error: z.object({ kind: z.string() }) });
+
+  for (const [what, outerError] of Object.entries({ synchronous: error, asynchronous: error.refine(async () => true) }))
+    for (const [kind, code] of Object.entries({ declined: 'ABORTED', fraud: 'INTERNAL' }))
+      it(`has ${code}, as its caller, for the error ${kind} and a ${what} schema`, async () => {
+        const Orders = defineService('Orders', { place: method }, { error: outerError });
+        const mesh = await Mesh.start();
+        const join = (nodeId, service) => mesh.node(nodeId, { tags: { role: 'worker' }, services: [service] });
+        await join('payments', Payments.implement({ charge: () => Promise.reject(Payments.error({ kind })) }));
+        const place = (card, context) => node.client(Payments).charge(card, context.callOptions()).catch(passOn);
+        const node = await join('orders', Orders.implement({ place }));
+        assert.equal((await mesh.failure(mesh.nodes.seed.client(Orders).place('card'))).code, code);
+        const isServerSpan = (span) => span.name === 'Orders.place' && span.kind === SpanKind.SERVER;
+        const { attributes, status } = exporter.getFinishedSpans().find(isServerSpan);
+        assert.equal(attributes['rpc.status_code'], code);
+        assert.equal(status.code === SpanStatusCode.ERROR, code === 'INTERNAL');
+      });
+});
