@@ -2,7 +2,7 @@
  * Validates the method name and the routing options of a call to a pool. The checks matter because
  * applications often take these values from the requests of their own clients.
  */
-import { expectText, invalidArgument, invalidSecret } from '../../base/errors/expect.ts';
+import { expectInteger, expectText, invalidArgument, invalidSecret } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { AnyMethod } from '../../rpc/wire/method.ts';
@@ -15,7 +15,8 @@ import type { Address } from './routing/pick.ts';
  * undefined if any worker may take the call.
  * @throws RpcError `INVALID_ARGUMENT` for invalid or contradictory options.
  */
-export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Address | undefined {
+export function addressOf({ priority = 0, affinity, nodeId, waitForWorkerMs }: CallOptions): Address | undefined {
+  if (waitForWorkerMs !== undefined) expectInteger('waitForWorkerMs', waitForWorkerMs, 0);
   if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
   if (nodeId !== undefined) {
     expectText('nodeId', nodeId);
