@@ -372,7 +372,14 @@ describe('the HTTP routes of jobs', TOGETHER, () => {
   });
 });
 
-describe("the function of a job's route", TOGETHER, () => {
+describe("a job's route", TOGETHER, () => {
+  it('cannot have cookies', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const add = () =>
+      new HttpGateway(scene.node).route('/submit', scene.jobs('charge').methods.submit, { cookies: true });
+    assert.throws(add, { code: 'INVALID_ARGUMENT', message: /a job's handler runs after the response/ });
+  });
+
   it('causes a warning for the options that a job ignores, and for no others', LIMITED, async (t) => {
     const scene = await startScene(t);
     const jobs = scene.jobs('charge');
