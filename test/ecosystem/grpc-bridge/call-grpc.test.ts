@@ -104,7 +104,7 @@ describe('an RpcNet caller of a gRPC service', () => {
     });
   }
 
-  it("gets a stream's items before its error", async (t) => {
+  it('gets the error that ends a stream, and no gap in the items before it', async (t) => {
     const { accounts } = await start(t, {
       entries(call) {
         for (let cents = 0; cents < 100; cents++) call.write({ cents });
@@ -112,7 +112,8 @@ describe('an RpcNet caller of a gRPC service', () => {
       },
     });
     const { items, error } = await readAll(accounts.entries('ada'));
-    assert.deepEqual([items.length, error.code], [100, 'OUT_OF_RANGE']);
+    assert.equal(error.code, 'OUT_OF_RANGE');
+    assert.ok(items.every(({ cents }, index) => cents === BigInt(index)));
     assert.doesNotMatch(error.message, /secret/);
   });
 

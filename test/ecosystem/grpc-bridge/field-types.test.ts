@@ -173,7 +173,7 @@ describe("the bridge's types", () => {
 describe('loadBridge', () => {
   for (const name of ['upload', 'chat', 'watch']) {
     it(`refuses the method ${name}, whose kind it cannot forward`, () => {
-      assert.throws(() => loadBridge(file, 'Kinds', { [name]: kindsMethods[name] }), /to be unary in both/);
+      assert.throws(() => loadBridge(file, 'Kinds', { [name]: kindsMethods[name] }), /to be unary or a server stream/);
     });
   }
 
