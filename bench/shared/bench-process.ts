@@ -68,6 +68,7 @@ type Role =
   | 'calls/client'
   | 'calls/cluster-node'
   | 'calls/cluster-client'
+  | 'checkout/node'
   | 'cluster/host'
   | 'failover/container'
   | 'failover/worker'
