@@ -5,7 +5,7 @@ import { isFromShutdown, KEY_HASH_KEY, KEY_MOVED_KEY, type RpcError } from '../b
 import type { Logger } from '../base/interfaces/environment.ts';
 import { callLoggerOf } from './application-logger.ts';
 import type { CallOptions } from './channel.ts';
-import type { ClientMeter } from './meters/call-meter.ts';
+import type { ClientMeter } from './meters/client-meter.ts';
 import { NO_METADATA, traceIdOf } from './wire/metadata.ts';
 import { CRASHED_KEY } from './wire/payloads.ts';
 

@@ -6,7 +6,7 @@ import { type AllowUndefined, withoutUndefined } from '../base/util/allow-undefi
 import { DeadlineTimer } from '../base/util/deadlines.ts';
 import { Scheduler } from '../base/util/scheduler.ts';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
-import { ClientMeter } from '../rpc/meters/call-meter.ts';
+import { ClientMeter } from '../rpc/meters/client-meter.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { canonicalAddress, type MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';

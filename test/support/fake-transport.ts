@@ -3,7 +3,7 @@ import type { Connection, Listener, ListenOptions, Transport } from '../../src/b
 import { Server } from '../../src/node/server.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../src/rpc/client/client-options.ts';
-import { ClientMeter } from '../../src/rpc/meters/call-meter.ts';
+import { ClientMeter } from '../../src/rpc/meters/client-meter.ts';
 import type { Runtime } from '../../src/rpc/runtime.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';

@@ -57,7 +57,7 @@ function outagesOf({ jobs }: Overview): readonly Observation[] {
       subject,
       condition: {
         begin: { kind: 'redisDown', text: `jobs of ${method}: ${outage}` },
-        end: { kind: 'redisUp', text: `jobs of ${method}: Redis works again` },
+        end: { kind: 'redisUp', text: `jobs of ${method}: Redis responds again` },
       },
     };
   });

@@ -1,5 +1,6 @@
 // The metrics of the jobs of a node and of its outside callers. Each can be summed over all nodes.
 import type { ServiceReading } from '../../cluster/admin/service-readings.ts';
+import { OUTCOME_ROWS } from '../../rpc/meters/call-outcomes.ts';
 import { JOB_OUTCOMES, type JobStats } from '../../rpc/meters/job-stats.ts';
 import { type Metric, type MetricValue, singleValue } from './metric.ts';
 
@@ -54,10 +55,32 @@ export const JOB_METRICS: readonly JobMetric[] = [
     name: 'rpcnet.jobs.failed_submissions',
     kind: 'counter',
     unit: '{submission}',
-    description: 'Submissions that have failed because of Redis or the folder of the uploads.',
+    description:
+      "Submissions that have ended in a fault, such as one of Redis, the folder of the uploads or a route's function.",
     read: byMethod(({ counts }) => singleValue(counts.failedSubmissions)),
   },
+  {
+    name: 'rpcnet.jobs.operations',
+    kind: 'counter',
+    unit: '{operation}',
+    description: 'Submissions and jobs that have ended at this node or its outside callers, by what their users got.',
+    read: ({ services }) => services.flatMap(operationValuesOf),
+  },
 ];
+
+/** Returns no values unless the reading is a row of submissions or of jobs. */
+function operationValuesOf({ name, demand }: ServiceReading): readonly MetricValue[] {
+  const operation = OPERATIONS.find((each) => name.startsWith(OUTCOME_ROWS[each]));
+  if (operation === undefined || demand?.outcomes === undefined) return [];
+  const { ended, faults } = demand.outcomes;
+  const attributes = { 'rpc.method': name.slice(OUTCOME_ROWS[operation].length), operation };
+  return [
+    { attributes, value: ended - faults },
+    { attributes: { ...attributes, 'error.type': 'fault' }, value: faults },
+  ];
+}
+
+const OPERATIONS = ['submission', 'job'] as const;
 
 const OPEN_STATES = ['waiting', 'paused', 'running'] as const;
 
