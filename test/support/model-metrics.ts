@@ -15,6 +15,7 @@ export async function modelAndCertificateMetrics(): Promise<string> {
   usage.recordTokens('team', { input: 7, output: 1 });
   const queue = numbersOf(JOB_QUEUE_FIELDS, () => 1);
   server.serviceMeters.jobs.surveys.add(() => ({ service: 'Own', method: 'Own.job', status: 'up', queue }));
+  server.serviceMeters.outcomesOf('job', 'Own.job').count('error INTERNAL');
   const { cert, key } = await createSelfSigned(['localhost']);
   return metricsText(server) + metricsText(new Server({ cert, key }));
 }

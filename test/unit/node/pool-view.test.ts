@@ -204,6 +204,32 @@ describe('reported demand', () => {
     assert.deepEqual(received.jobs.slice(0, 50), jobs.slice(0, 50));
   });
 
+  it('gives the rows of submissions and jobs only the space that services and their jobs leave', () => {
+    const methods = Array.from({ length: 50 }, (_, i) => `Work.m${i}`);
+    const queue = numbersOf(JOB_QUEUE_FIELDS, () => 1);
+    const jobs = methods.map((method) => ({ method, status: 'up', counts: emptyJobCounts(), queue }));
+    const idle = { ...row, waiting: 0 };
+    const outcomeRows = methods.map((method, i) => ({
+      ...idle,
+      name: `job:${method}`,
+      outcomes: i === 49 ? { ended: 2, faults: 1, causes: [['full', 1]] } : { ended: 1, faults: 0 },
+    }));
+    const report = toReport([...outcomeRows, { ...idle, jobs }]);
+    assert.deepEqual(poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, report))), report);
+    assert.deepEqual(report[0].jobs, jobs);
+    assert.deepEqual(report[1], outcomeRows[49]);
+
+    const services = Array.from({ length: 64 }, (_, i) => ({ ...idle, name: `Service${i}` }));
+    assert.deepEqual(toReport([...outcomeRows, ...services]), services);
+  });
+
+  it('loses the causes that could harm a terminal, and keeps their faults', () => {
+    const causes = [['\u001b[2Jfull', 1], ['a cause of a later version', 2], 'no pair'];
+    const sent = [{ ...row, outcomes: { ended: 3, faults: 3, causes } }];
+    const [received] = poolViewMethod.request.decode(new ByteReader(encode(poolViewMethod.request, sent)));
+    assert.deepEqual(received.outcomes, { ended: 3, faults: 3, causes: [['a cause of a later version', 2]] });
+  });
+
   it('makes the jobs of a silent caller unknown, and keeps their counts after it has gone', () => {
     const clock = new FakeClock();
     const demand = new OutsideDemand(clock);

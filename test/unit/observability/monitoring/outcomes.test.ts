@@ -1,0 +1,253 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { z } from 'zod';
+import { waitFor } from '../../../../src/base/util/wait.ts';
+import { HttpGateway } from '../../../../src/gateways/http/http-gateway.ts';
+import { poolFetch } from '../../../../src/gateways/models/gateway/pool-fetch.ts';
+import { relayService } from '../../../../src/gateways/models/relay/relay-method.ts';
+import { defineService, RpcError, stream } from '../../../../src/index.ts';
+import { metricsText } from '../../../../src/node/metrics-text.ts';
+import { headlineOf } from '../../../../src/observability/live-page/headline.js';
+import { LiveOverview } from '../../../../src/observability/monitoring/live-overview.ts';
+import { OutsideCluster } from '../../../support/outside-cluster.ts';
+import { failing, hanging } from '../../../support/virtual-models.ts';
+
+const Task = z.object({ ms: z.number().default(0), fails: z.string().optional() });
+const lab = defineService(
+  'Lab',
+  { work: { input: Task, output: z.string() }, feed: { input: Task, output: stream(z.string()) } },
+  { error: z.object({ kind: z.literal('quota') }) },
+);
+
+/** A node called `seed` with an open dashboard, on virtual time. */
+class Scene extends OutsideCluster {
+  static async start(workers = {}) {
+    const scene = new Scene();
+    scene.front = await scene.node('seed', { seeds: [], workers: { waitForWorkerMs: 200, ...workers } });
+    scene.client = lab.client(scene.front.workers.channel());
+    return scene;
+  }
+
+  service() {
+    const work = async ({ ms, fails }, { signal }) => {
+      await waitFor(undefined, { clock: this.network.clock, ms, signal });
+      if (fails === 'quota') throw lab.error({ kind: 'quota' }, { code: 'RESOURCE_EXHAUSTED' });
+      if (fails) throw new RpcError(fails, 'on purpose');
+      return 'done';
+    };
+    async function* feed(task, context) {
+      yield 'first';
+      yield await work(task, context);
+    }
+    return lab.implement({ work, feed });
+  }
+
+  labWorker(capacity = 100, name = 'worker') {
+    return this.node(name, { tags: { role: 'worker' }, services: [{ ...this.service(), capacity }] });
+  }
+
+  /** Serves `lab` at /lab, and returns a function that makes a request and resolves to its status. */
+  gateway(target, { routes = { work: true, feed: true }, ...options } = {}) {
+    const gateway = new HttpGateway(target, { runtime: this.front.server.runtime, ...options });
+    gateway.routes('/lab', lab.methods, routes);
+    return async (name, task = {}, headers = {}) => {
+      const init = {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', ...headers },
+        body: JSON.stringify(task),
+      };
+      const response = await gateway.fetch(new Request(`http://front/lab/${name}`, init));
+      await response.text();
+      return response.status;
+    };
+  }
+
+  /** Opens the dashboard, runs the actions at once, and returns the headline shortly after their end. */
+  async headlineAfter(...actions) {
+    await this.open();
+    this.results = await this.network.run(Promise.allSettled(actions.map((action) => action())), 600_000);
+    await this.network.advance(2_500);
+    const { state, text } = headlineOf(this.overview);
+    return `${state}: ${text.replaceAll('\u00a0', ' ').replaceAll(/ in the last \d+ (s|min)/g, '')}`;
+  }
+
+  async open() {
+    if (this.overview) return;
+    await this.network.advance(2_000);
+    new LiveOverview(this.front.cluster.inspector, this.network.clock).watch((message) => {
+      if (!('problem' in message)) this.overview = message;
+    });
+    await this.network.advance(3_000);
+  }
+}
+
+const times = (count, action) => Array.from({ length: count }, () => action);
+const throwing = (error) => () => {
+  throw error;
+};
+
+describe('the headline of failed calls', () => {
+  it('says "full" for calls that time out in the queue', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker(1);
+    const headline = await scene.headlineAfter(
+      () => scene.client.work({ ms: 5_000 }),
+      ...times(9, () => scene.client.work({}, { timeoutMs: 1_000 })),
+    );
+    assert.equal(headline, 'failing: 90 % of the calls of Lab failed: full');
+  });
+
+  it('names the error of a bug, although the slots have filled since', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker(1);
+    await scene.headlineAfter(() => scene.client.work({ fails: 'INTERNAL' }));
+    scene.client.work({ ms: 20_000 }).catch(() => undefined);
+    assert.match(await scene.headlineAfter(), /100 % of the calls of Lab failed: error INTERNAL$/);
+  });
+
+  it('calls a worker whose calls run out of time "timing out"', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker();
+    const headline = await scene.headlineAfter(...times(3, () => scene.client.work({ ms: 900 }, { timeoutMs: 500 })));
+    assert.equal(headline, 'failing: worker timing out, 100 % of the calls of Lab failed: timed out');
+  });
+
+  it('gives the shares of two causes', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker();
+    const headline = await scene.headlineAfter(...times(3, () => scene.client.work({ fails: 'DATA_LOSS' })), () =>
+      scene.client.work({ fails: 'INTERNAL' }),
+    );
+    assert.match(headline, /failed: error DATA_LOSS \(75 %\), error INTERNAL \(25 %\)$/);
+  });
+
+  it('turns red for a refusal with any code, if no handler has judged the request', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker();
+    const other = { ...lab.methods.work, fingerprint: 1, schema: undefined };
+    const headline = await scene.headlineAfter(() => scene.front.workers.channel().unary(other, {}));
+    assert.equal(scene.results[0].reason.code, 'FAILED_PRECONDITION');
+    assert.equal(headline, 'failing: 100 % of the calls of Lab failed: refused with FAILED_PRECONDITION');
+  });
+
+  it("stays green for callers' own mistakes and limits", async () => {
+    const scene = await Scene.start({ tenantLimits: () => ({ maxRunningCalls: 1, maxWaitingCalls: 1 }) });
+    await scene.labWorker();
+    const headline = await scene.headlineAfter(
+      () => scene.client.work({ fails: 'quota' }),
+      () => scene.client.work({ fails: 'NOT_FOUND' }),
+      () => scene.client.work({ ms: 'long' }),
+      () => scene.client.work({ ms: 2_000 }, { tenant: 'acme' }),
+      ...times(2, () => scene.client.work({}, { tenant: 'acme', timeoutMs: 500 })),
+    );
+    assert.deepEqual(
+      scene.results.map(({ reason }) => reason?.code),
+      ['RESOURCE_EXHAUSTED', 'NOT_FOUND', 'INVALID_ARGUMENT', undefined, 'DEADLINE_EXCEEDED', 'RESOURCE_EXHAUSTED'],
+    );
+    assert.equal(headline, 'alive: 2 nodes, all alive');
+  });
+
+  it('agrees with the chart after the worker that served the good calls has gone', async () => {
+    const scene = await Scene.start();
+    const worker = await scene.labWorker();
+    await scene.headlineAfter(...times(19, () => scene.client.work({})));
+    await scene.network.run(worker.close());
+    const headline = await scene.headlineAfter(() => scene.client.work({}));
+    assert.match(headline, /5\.0 % of the calls of Lab failed: no worker$/);
+    assert.equal(scene.overview.total.faultShare.toFixed(2), '0.05');
+  });
+});
+
+describe('the headline of failed HTTP requests', () => {
+  const RED = 'failing: 100 % of the HTTP requests failed: error INTERNAL at the gateway';
+
+  it('names a login that throws', async () => {
+    const scene = await Scene.start();
+    const post = scene.gateway(scene.front, { authenticate: throwing(new Error('The database is down')) });
+    assert.equal(await scene.headlineAfter(() => post('work')), RED);
+    assert.deepEqual(scene.overview.services, []);
+    assert.doesNotMatch(metricsText(scene.front.server), /http:/);
+  });
+
+  it("names a route's function that throws", async () => {
+    const scene = await Scene.start();
+    const post = scene.gateway(scene.front, { routes: { work: throwing(new TypeError('a bug')) } });
+    assert.equal(await scene.headlineAfter(() => post('work')), RED);
+  });
+
+  for (const name of ['work', 'feed'])
+    it(`counts a request for ${name} once if the gateway's own service fails it`, async () => {
+      const scene = await Scene.start();
+      const post = scene.gateway(scene.service());
+      assert.equal(await scene.headlineAfter(() => post(name, { ms: 1_500, fails: 'INTERNAL' })), RED);
+    });
+
+  for (const name of ['work', 'feed'])
+    it(`does not blame the gateway if a worker fails ${name}`, async () => {
+      const scene = await Scene.start();
+      await scene.labWorker();
+      const post = scene.gateway(scene.front);
+      const headline = await scene.headlineAfter(() => post(name, { fails: 'INTERNAL' }));
+      assert.equal(headline, 'failing: worker failing, 100 % of the calls of Lab failed: error INTERNAL');
+    });
+
+  it('is only amber for one bad token at a rare route, while other users are served', async () => {
+    const scene = await Scene.start();
+    const authenticate = ({ headers }) => ({ tenant: JSON.parse(headers.token) });
+    const post = scene.gateway(scene.service(), { authenticate });
+    const headline = await scene.headlineAfter(...times(39, () => post('work', {}, { token: '"acme"' })), () =>
+      post('feed', {}, { token: 'expired' }),
+    );
+    assert.equal(headline, 'affected: 2.5 % of the HTTP requests failed: error INTERNAL at the gateway');
+  });
+
+  it('stays green for a missing login, an unknown path, a wrong request and a rate limit', async () => {
+    const scene = await Scene.start();
+    const routes = { work: true, feed: throwing(new RpcError('RESOURCE_EXHAUSTED', 'Slow down')) };
+    const post = scene.gateway(scene.service(), { routes, authenticate: ({ headers }) => ({ tenant: headers.token }) });
+    const headline = await scene.headlineAfter(
+      () => post('work'),
+      () => post('nothing'),
+      () => post('work', { ms: 'long' }, { token: 'acme' }),
+      () => post('feed', {}, { token: 'acme' }),
+    );
+    assert.deepEqual(
+      scene.results.map(({ value }) => value),
+      [401, 404, 400, 429],
+    );
+    assert.match(headline, /^alive/);
+  });
+});
+
+describe('the headline of a model', () => {
+  async function startModel(behavior, workers) {
+    const scene = await Scene.start(workers);
+    const tags = { role: 'worker', 'model:smol': '', capacity: '1' };
+    scene.sidecar = await scene.node('gpu', { tags, services: [relayService(behavior)] });
+    const fetch = poolFetch(scene.front);
+    const request = { method: 'POST', body: '{"model":"smol","messages":[]}' };
+    scene.chat = async () => (await fetch('http://pool/v1/chat/completions', request)).text();
+    return scene;
+  }
+
+  it("names its server's status", async () => {
+    const scene = await startModel(failing(500));
+    assert.match(
+      await scene.headlineAfter(scene.chat),
+      /100 % of the calls of model:smol failed: a model server responded with 500$/,
+    );
+  });
+
+  it('says "full" for requests that find no slot', async () => {
+    const scene = await startModel(hanging, { maxWaitingCalls: 0 });
+    await scene.open();
+    scene.chat().catch(() => undefined);
+    assert.match(await scene.headlineAfter(scene.chat), /100 % of the calls of model:smol failed: full$/);
+  });
+
+  it('says that no worker is ready', async () => {
+    const scene = await startModel(hanging);
+    scene.sidecar.server.health.set('ModelServer', 'NOT_SERVING');
+    assert.match(await scene.headlineAfter(scene.chat), /100 % of the calls of model:smol failed: no worker is ready$/);
+  });
+});
