@@ -1,3 +1,4 @@
+// Needs its own process, because it replaces the global `gc`.
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ModelPool, SERVER_KINDS, until } from './pool.ts';

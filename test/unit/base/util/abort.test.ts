@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { describe, it } from 'node:test';
-import { followSignal, onAbort } from '../../../../src/base/util/abort.ts';
+import { followSignal, LazySignal, onAbort } from '../../../../src/base/util/abort.ts';
 
 describe('waiting for a signal to abort', () => {
   it('takes one listener for any number of tasks, and none when none waits', () => {
@@ -32,5 +32,18 @@ describe('waiting for a signal to abort', () => {
     leader.abort('enough');
     followSignal(late, leader.signal);
     assert.deepEqual([early.signal.reason, separated.signal.aborted, late.signal.reason], ['enough', false, 'enough']);
+  });
+});
+
+describe('the tasks of a LazySignal', () => {
+  it('can be unregistered twice, and after the abort, without harm to the others', () => {
+    const signal = new LazySignal();
+    const ran = [];
+    const [removeA, removeB] = ['a', 'b', 'c'].map((name) => signal.add(() => ran.push(name)));
+    removeA();
+    removeA();
+    signal.abort();
+    removeB();
+    assert.deepEqual(ran, ['b', 'c']);
   });
 });
