@@ -43,6 +43,11 @@ export function badGateway(what: string): RpcError {
   return peerError('UNAVAILABLE', `The model server ${what}`, { metadata: { [BAD_GATEWAY_KEY]: '1' } });
 }
 
+/** Whether {@link badGateway} has created the error, in this process or in a sidecar. */
+export function isBadGateway(error: RpcError): boolean {
+  return error.metadata[BAD_GATEWAY_KEY] !== undefined;
+}
+
 /**
  * Converts an error into the response that the client gets. As in the HTTP gateway, messages that
  * could reveal workers or their addresses are replaced.
@@ -60,7 +65,7 @@ function describeError(error: RpcError): { readonly status: number; readonly mes
   const { message } = error;
   if (error instanceof RequestError) return { status: error.status, message, code: error.openAiCode };
   if (error.code === 'NOT_FOUND') return { status: 404, message, code: 'not_found' };
-  if (error.metadata[BAD_GATEWAY_KEY] !== undefined) return { status: 502, message, code: 'bad_gateway' };
+  if (isBadGateway(error)) return { status: 502, message, code: 'bad_gateway' };
   if (error.code === 'RESOURCE_EXHAUSTED' && !(error instanceof HttpError)) {
     if (!error.retryable)
       return { status: 413, message: "The body is larger than this model's worker accepts", code: 'request_too_large' };

@@ -9,8 +9,9 @@ import { defineService, RpcError, stream } from '../../../../src/index.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
 import { headlineOf } from '../../../../src/observability/live-page/headline.js';
 import { LiveOverview } from '../../../../src/observability/monitoring/live-overview.ts';
+import { chatEvents } from '../../../support/mock-model-server.ts';
 import { OutsideCluster } from '../../../support/outside-cluster.ts';
-import { failing, hanging } from '../../../support/virtual-models.ts';
+import { eventsThenBreak, failing, hanging } from '../../../support/virtual-models.ts';
 
 const Task = z.object({ ms: z.number().default(0), fails: z.string().optional() });
 const lab = defineService(
@@ -225,8 +226,10 @@ describe('the headline of a model', () => {
     const tags = { role: 'worker', 'model:smol': '', capacity: '1' };
     scene.sidecar = await scene.node('gpu', { tags, services: [relayService(behavior)] });
     const fetch = poolFetch(scene.front);
-    const request = { method: 'POST', body: '{"model":"smol","messages":[]}' };
-    scene.chat = async () => (await fetch('http://pool/v1/chat/completions', request)).text();
+    scene.chat = async (fields) => {
+      const body = JSON.stringify({ model: 'smol', messages: [], ...fields });
+      return (await fetch('http://pool/v1/chat/completions', { method: 'POST', body })).text();
+    };
     return scene;
   }
 
@@ -236,6 +239,35 @@ describe('the headline of a model', () => {
       await scene.headlineAfter(scene.chat),
       /100 % of the calls of model:smol failed: a model server responded with 500$/,
     );
+  });
+
+  const FIRST_EVENTS = chatEvents({}, 'gpu').slice(0, 3).join('');
+
+  for (const stream of [false, true])
+    it(`names a server that breaks off a ${stream ? 'stream' : 'whole response'}`, async () => {
+      const scene = await startModel(eventsThenBreak(stream ? FIRST_EVENTS : ''));
+      assert.match(
+        await scene.headlineAfter(() => scene.chat({ stream })),
+        /100 % of the calls of model:smol failed: a model server broke off its response$/,
+      );
+    });
+
+  it('names a sidecar that is lost in the middle of a stream', async () => {
+    const scene = await startModel(async function* () {
+      yield {
+        head: { status: 200, headers: [['content-type', 'text/event-stream']] },
+        bytes: Buffer.from(FIRST_EVENTS),
+      };
+      yield* hanging();
+    });
+    const headline = await scene.headlineAfter(
+      () => scene.chat({ stream: true }),
+      async () => {
+        await waitFor(undefined, { clock: scene.network.clock, ms: 1_000 });
+        await scene.sidecar.close({ graceMs: 0 });
+      },
+    );
+    assert.match(headline, /100 % of the calls of model:smol failed: worker lost$/);
   });
 
   it('says "full" for requests that find no slot', async () => {
