@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { type ClientHttp2Session, connect } from 'node:http2';
 import { request } from 'node:https';
@@ -18,9 +17,9 @@ import { httpClient } from '../../src/browser.ts';
 import { HttpGateway } from '../../src/http.ts';
 import { createDevelopmentCertificates, defineService, RpcError, stream } from '../../src/index.ts';
 import { startGateway } from '../../src/models.ts';
-import { until } from '../integration/models/pool.ts';
 import { MockModelServer, readEvents, TOKENS } from '../support/mock-model-server.ts';
 import { codeBlocks, readDocument } from '../unit/docs/markdown.ts';
+import { runNginx } from './nginx.ts';
 import { needs } from './shell.ts';
 
 const PAGE = readDocument('docs/how-to/proxy.md');
@@ -199,22 +198,8 @@ async function runBlock(t: TestContext, gateway: string, upstream: string): Prom
   const socketPath = join(folder, 'socket');
   assert.match(BLOCK, /listen 443 .*127\.0\.0\.1:8080/su);
   const block = BLOCK.replace('listen 443', `listen unix:${socketPath}`).replace('127.0.0.1:8080', gateway);
-  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
-    .map((name) => `${name}_temp_path ${name};`)
-    .join(' ');
-  writeFileSync(
-    join(folder, 'nginx.conf'),
-    `daemon off; master_process off; pid pid; events {} http { access_log off; ${paths}\n${upstream}\n${block}\n}`,
-  );
   writeFileSync(join(folder, 'fullchain.pem'), identity.cert);
   writeFileSync(join(folder, 'privkey.pem'), identity.key);
-  const nginx = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr'], {
-    stdio: ['ignore', 'ignore', 'inherit'],
-  });
-  t.after(() => {
-    nginx.kill('SIGKILL');
-    rmSync(folder, { recursive: true });
-  });
-  await until(() => existsSync(join(folder, 'pid')));
+  await runNginx(t, `${upstream}\n${block}`, folder);
   return socketPath;
 }

@@ -4,15 +4,18 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
-import { DURABLE, RedisServer } from './redis-server.ts';
-import { ACME, follow, indexesOf, page, range, startScene, TOGETHER, until } from './scene.ts';
+import { ACME, follow, indexesOf, page, range, TOGETHER, until } from './scene.ts';
+import {
+  addressOf,
+  GROUP,
+  primaryPortOf,
+  replacePrimary,
+  startPair,
+  startSentinel,
+  waitForReplica,
+} from './sentinel.ts';
 
-const REPLICATED = [...DURABLE, '--repl-diskless-sync-delay', '0'];
 const OPTIONS = { timeout: 240_000 };
-/** The name by which Sentinel knows the primary. */
-const GROUP = 'jobs';
-/** So long that a loaded machine causes no failover of its own. */
-const PATIENT_MS = 600_000;
 const WAITING = range(5).map((index) => `waiting-${index}`);
 
 describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
@@ -25,9 +28,7 @@ describe('jobs, when Redis fails over to its replica', TOGETHER, () => {
       const sentinel = await startSentinel(t, pair);
       await expectJobsToOutlast(pair, addressOf(sentinel), async () => {
         await pair.primary[fault]();
-        await sentinel.call('SENTINEL', 'SET', GROUP, 'down-after-milliseconds', 2_000);
-        await until(() => primaryPortOf(sentinel), pair.replica.port);
-        await sentinel.call('SENTINEL', 'SET', GROUP, 'down-after-milliseconds', PATIENT_MS);
+        await replacePrimary(sentinel, pair);
       });
     });
 
@@ -150,53 +151,6 @@ async function startJobs(scene, redis) {
     front: scene.jobs('count', { redis, runs: false }),
     reports,
   };
-}
-
-/** Starts a scene whose Redis has a replica. */
-async function startPair(t: TestContext) {
-  const scene = await startScene(t, { redis: REPLICATED });
-  const primary = scene.redis;
-  const replica = await RedisServer.start([...REPLICATED, '--replicaof', '127.0.0.1', `${primary.port}`]);
-  t.after(() => replica.kill());
-  await until(() => replica.info('master_link_status'), 'up');
-  return { scene, primary, replica };
-}
-
-/** `WAIT` covers the writes up to the last one of its own connection. */
-function waitForReplica(primary: RedisServer): Promise<void> {
-  return primary.use(async (client) => {
-    await client.set('marker', 1);
-    await client.wait(1, 0);
-  });
-}
-
-/** Resolves when the Sentinel could promote the replica. */
-async function startSentinel(t: TestContext, { primary }): Promise<RedisServer> {
-  const sentinel = await RedisServer.startSentinel([
-    `sentinel monitor ${GROUP} 127.0.0.1 ${primary.port} 1`,
-    `sentinel down-after-milliseconds ${GROUP} ${PATIENT_MS}`,
-    `sentinel failover-timeout ${GROUP} 15000`,
-  ]);
-  t.after(() => sentinel.kill());
-  await until(async () => {
-    const [replica] = await sentinel.call('SENTINEL', 'REPLICAS', GROUP);
-    return fieldOf(replica, 'master-link-status');
-  }, 'ok');
-  return sentinel;
-}
-
-function addressOf(sentinel: RedisServer) {
-  return { sentinels: [{ host: '127.0.0.1', port: sentinel.port }], name: GROUP };
-}
-
-/** This port changes when the Sentinel announces the end of a failover. */
-async function primaryPortOf(sentinel: RedisServer): Promise<number> {
-  return Number(fieldOf(await sentinel.call('SENTINEL', 'MASTER', GROUP), 'port'));
-}
-
-/** Reads a reply in which names and values alternate. */
-function fieldOf(reply: string[], name: string): string | undefined {
-  return reply[reply.indexOf(name) + 1];
 }
 
 /** Stands in for a hosted service's name in DNS: only new connections follow `targetPort`. */
