@@ -298,4 +298,42 @@ describe('the queue of jobs', TOGETHER, () => {
     }
     assert.match(events, /"waitingCalls":7/);
   });
+
+  it('names failing submissions and HTTP requests in rpcnet cluster stat, with their causes', LIMITED, async (t) => {
+    const scene = await startScene(t, { redis: ['--appendonly', 'no'] });
+    const jobs = scene.jobs('charge', { runs: false });
+    const authenticate = () => Promise.reject(new Error('The login is down'));
+    const gateway = new library.HttpGateway(scene.node, { authenticate, logger: scene.logger });
+    gateway.routes('/jobs', jobs.methods, { list: true });
+    // The command compares two samples, so the failures must go on while it runs.
+    const failures = setInterval(() => {
+      jobs.submit({ name: 'a' }, ACME).catch(() => undefined);
+      void gateway.fetch(new Request('http://gateway/jobs/list'));
+    }, 100);
+    const stat = async (flags = '') => {
+      const command = `${COMMAND} cluster stat ${scene.node.server.address} ${flags}`;
+      return (await promisify(exec)(command, { cwd: PROJECT })).stdout;
+    };
+    const unfit = 'Redis is unfit, as the log explains';
+    const bug = 'error INTERNAL at the gateway';
+    try {
+      await until(
+        async () => (await stat()).replaceAll(/ \([\d.]+\/s\)/g, '').match(/^.* fail for .*/gm),
+        [
+          `100.0 % of the HTTP requests fail for their callers: ${bug}`,
+          `100.0 % of the submissions of StudioService.charge fail for their callers: ${unfit}`,
+        ],
+      );
+      await until(
+        async () => {
+          const { services, failing } = JSON.parse(await stat('--json'));
+          const causes = failing.map(({ name, callerFaults }) => [name, callerFaults.causes]);
+          return { services: services.map(({ name }) => name), causes: Object.fromEntries(causes) };
+        },
+        { services: ['StudioService'], causes: { 'http:': [[bug, 1]], 'submit:StudioService.charge': [[unfit, 1]] } },
+      );
+    } finally {
+      clearInterval(failures);
+    }
+  });
 });
