@@ -83,7 +83,7 @@ export function forgetCommand(): Command {
     const { client, options, flags, args } = operator;
     expectNodes(args, 0);
     const { nodes } = await client.unary(viewMethod, '', options);
-    await confirm('Have all missing nodes stopped for good? If they still run, writes will be lost.', flags);
+    await confirm('Have all failed nodes stopped for good? If they still run, writes will be lost.', flags);
     const forgottenIds = new Set<string>();
     const failures = new Map<string, string>();
     // Each node misses only the nodes that it has seen itself, so one node cannot speak for all.
@@ -103,7 +103,9 @@ export function forgetCommand(): Command {
     for (const [nodeId, message] of failures) console.error(lineText(`not confirmed by ${nodeId}: ${message}`));
     if (failures.size > 0) throw new ProblemFound();
   })
-    .description('Say that the missing nodes have stopped for good, so that the others serve keys and writes again.')
+    .description(
+      'Say that the failed nodes have stopped for good: they count as departed, and the others serve keys and writes again.',
+    )
     .option('-y, --yes', 'do not ask first');
 }
 

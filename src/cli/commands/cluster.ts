@@ -49,7 +49,7 @@ Examples:
   rpcnet cluster check 127.0.0.1:4001                         whether all nodes agree
   rpcnet cluster tag 127.0.0.1:4001 worker-1 role=            take a worker out of its pool
   rpcnet cluster drill 127.0.0.1:4001 worker-1 --seconds 10   have it play dead, to practise a failure
-  rpcnet cluster forget 127.0.0.1:4001                        say that the missing nodes have stopped for good
+  rpcnet cluster forget 127.0.0.1:4001                        say that the failed nodes have stopped for good
   rpcnet cluster expel 127.0.0.1:4001 worker-7 --reason sold  keep a node out for good
   rpcnet cluster readmit 127.0.0.1:4001 worker-7              let it join again
   rpcnet cluster rotate-key 127.0.0.1:4001                    replace the gossip key`;

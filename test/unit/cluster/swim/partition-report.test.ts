@@ -156,7 +156,7 @@ function apart(tuning: object, threshold?: number): EngineUnderTest {
 }
 
 function accept(engine: EngineUnderTest): readonly string[] {
-  const nodeIds = engine.swim.partition.missedIds(engine.now);
+  const nodeIds = engine.swim.partition.missingIds(engine.now);
   engine.take(engine.swim.forgetMissingNodes(engine.now));
   return nodeIds;
 }
