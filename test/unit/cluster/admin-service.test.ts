@@ -19,6 +19,7 @@ import {
 } from '../../../src/cluster/admin/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
 import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
@@ -468,6 +469,52 @@ describe('an operator who may not take part in the cluster', () => {
     }
   });
 });
+
+describe('forgetting the failed nodes', () => {
+  for (const [name, waitMs] of [
+    ['that another has replaced', 0],
+    ['that is no longer expected', 700_000],
+  ] as const)
+    it(`clears a node ${name}, at every node`, async () => {
+      const network = new TestCluster();
+      const nodes = [await network.node('n0'), await network.node('n1', { seeds: ['n0:1000'] })];
+      await network.node('pod', { seeds: ['n0:1000'] });
+      await network.advance(70_000);
+      network.crash('pod');
+      await network.advance(30_000 + waitMs);
+      if (waitMs === 0) await replacePod(network);
+      const states = () => nodes.map(({ cluster }) => cluster.node('pod')?.state);
+      assert.deepEqual(states(), ['failed', 'failed']);
+      assert.deepEqual(nodes[0]?.cluster.forgetMissingNodes(), ['pod']);
+      await network.advance(3_000);
+      assert.deepEqual(states(), ['left', 'left']);
+    });
+
+  it('can name a thousand pods in its response', () => {
+    const forgotten = Array.from({ length: 1_000 }, (_, index) => `worker-5d8f7c9b6d-${index}`);
+    assert.deepEqual(decode(forgetMethod, { forgotten }), forgotten);
+  });
+});
+
+describe('the uptime in a status', () => {
+  it('is that of the node, and not of its process or its cluster', async () => {
+    const network = new TestCluster();
+    await network.node('old');
+    await network.advance(600_000);
+    const young = await network.node('young', { seeds: ['old:1000'] });
+    await network.advance(240_000);
+    const { uptimeMs = 0 } = await network.run(young.cluster.inspector.status());
+    assert.equal(Math.round(uptimeMs / 1_000), 240);
+  });
+});
+
+/** Starts a node with a new name at the address of the node `pod`. */
+async function replacePod(network: TestCluster): Promise<void> {
+  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('pod') });
+  await network.run(server.listen('pod:1000'));
+  await network.run(server.enableCluster({ nodeId: 'new-pod', seeds: ['n0:1000'] }));
+  await network.advance(3_000);
+}
 
 interface Answering<T> {
   readonly response: { decode(reader: ByteReader): T };
