@@ -200,6 +200,10 @@ function moveTowardsRoute(line, fraction) {
  */
 function moveDots(line, elapsedMs) {
   const { route, dots } = line;
+  if (route.isPast) {
+    line.dots = [];
+    return;
+  }
   for (const dot of dots) dot.at += elapsedMs * DOT_PIXELS_PER_MS;
   for (
     line.dueMs -= elapsedMs;

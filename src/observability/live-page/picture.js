@@ -59,7 +59,8 @@ export class Picture {
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
     const minBoxHeight = Math.min(...[...places.values()].map((place) => place.height), 60);
     const thicknessOfOne = Math.min(MAX_THICKNESS_PER_CALL, (0.65 * minBoxHeight) / this.#maxCalls);
-    this.#routes = routesOf(flows, /** @type {Arrangement} */ (this.#arrangement), thicknessOfOne);
+    const calls = withPastMarked(flows, nodes, isLarge);
+    this.#routes = routesOf(calls, /** @type {Arrangement} */ (this.#arrangement), thicknessOfOne);
     const nodesById = new Map(nodes.map((node) => [node.nodeId, node]));
     const boxes = [...places].map(([id, place]) => {
       const node = nodesById.get(id);
@@ -159,6 +160,21 @@ export class Picture {
         return html`<i class="${stateOf(node)} level-${activityLevel}" title=${titleOf(node)} @click=${() => this.#selectNode(node.nodeId)}></i>`;
       })}</div>`;
   }
+}
+
+/**
+ * Marks the calls to boxes without an active node. Callers still count those calls for their
+ * period, but a moving dot would suggest that the node still gets calls.
+ *
+ * @param {readonly Calls[]} flows
+ * @param {readonly NodeOverview[]} nodes
+ * @param {boolean} isLarge
+ * @returns {readonly Calls[]}
+ */
+function withPastMarked(flows, nodes, isLarge) {
+  const activeNodes = nodes.filter(({ state }) => state === 'alive' || state === 'suspect');
+  const activeBoxIds = new Set(activeNodes.map(({ nodeId, group }) => (isLarge ? group : nodeId)));
+  return flows.map((flow) => ({ ...flow, isPast: !activeBoxIds.has(flow.to) }));
 }
 
 /**

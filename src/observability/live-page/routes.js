@@ -9,6 +9,7 @@
  * @property {number} callsPerSecond
  * @property {number} inFlight
  * @property {number} faultShare
+ * @property {boolean} [isPast] whether the called box has failed or left since these calls
  */
 
 /**

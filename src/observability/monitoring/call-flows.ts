@@ -48,7 +48,11 @@ interface CallOrigin {
 }
 
 /** Returns the origin of the calls that each node served for each method. */
-export function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingRate[]): readonly CallOrigin[] {
+export function originsOf(
+  responsive: readonly NodeActivity[],
+  callers: readonly NodeActivity[],
+): readonly CallOrigin[] {
+  const made = callers.flatMap((caller) => caller.made);
   const servedCalls = responsive.flatMap(({ served }) => served);
   const servingNodes = new Map(
     responsive.flatMap((activity) => activity.served.map(({ nodeId }) => [nodeId, activity])),
@@ -58,7 +62,7 @@ export function originsOf(responsive: readonly NodeActivity[], made: readonly Ou
     const caller = servingNodes.get(from);
     return caller !== undefined && (caller.idleSeconds < seconds || caller.served.some(({ inFlight }) => inFlight > 0));
   };
-  const outsideShares = unexplainedShares(servedCalls, made);
+  const outsideShares = withoutEarlyCalls(unexplainedShares(servedCalls, made), callers);
   const enteringShares = unexplainedShares(servedCalls, made.filter(isNested));
   return servedCalls.map((calls) => ({
     calls,
@@ -94,9 +98,7 @@ function unexplainedShares(
       return {
         calls,
         served: servedCount,
-        rest:
-          servedCount -
-          sumOf(knownCallerRates, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight),
+        rest: servedCount - sumOf(knownCallerRates, (made) => explainedCount(calls, made)),
       };
     });
     const noiseThreshold = Math.max(
@@ -111,6 +113,43 @@ function unexplainedShares(
         shares.set(calls, rest / served);
   }
   return shares;
+}
+
+/**
+ * Reduces the unexplained shares by the calls that new nodes began before their first reports. Only
+ * their service is known, so any of its workers may have served them.
+ */
+function withoutEarlyCalls(
+  shares: ReadonlyMap<ServedCalls, number>,
+  callers: readonly NodeActivity[],
+): ReadonlyMap<ServedCalls, number> {
+  // A worker may report a call one round after its caller, so the caller's shortest period is
+  // allowed as a margin.
+  const earlyCalls = callers.flatMap(({ earlyCalls = [], seconds }) =>
+    earlyCalls.map((calls) => ({ ...calls, ageSeconds: calls.ageSeconds - seconds })),
+  );
+  const earlyCallsByService = groupBy(earlyCalls, ({ service }) => service);
+  const reducedShares = new Map<ServedCalls, number>();
+  for (const [service, parts] of groupBy([...shares], ([calls]) => serviceOf(calls.method))) {
+    const periodSeconds = parts.reduce((longest, [calls]) => Math.max(longest, calls.seconds), 0);
+    const recentCalls = earlyCallsByService.get(service)?.filter(({ ageSeconds }) => ageSeconds <= periodSeconds);
+    const earlyCount = sumOf(recentCalls ?? [], ({ count }) => count);
+    const unexplainedCount = sumOf(parts, ([calls, share]) => share * (calls.count + calls.inFlight));
+    const remainingShare = 1 - earlyCount / unexplainedCount;
+    if (remainingShare <= MIN_UNEXPLAINED_SHARE) continue;
+    for (const [calls, share] of parts) reducedShares.set(calls, share * remainingShare);
+  }
+  return reducedShares;
+}
+
+/**
+ * Returns how many of the served calls a caller accounts for. The caller's rate can be an average
+ * over minutes in which a new worker did not exist yet. All of its calls then fall into the shorter
+ * time of that worker.
+ */
+function explainedCount(served: ServedCalls, made: OutgoingRate): number {
+  const seconds = served.isCutShort ? Math.max(served.seconds, made.seconds) : served.seconds;
+  return made.callsPerSecond * seconds + made.inFlight;
 }
 
 export function scaledCalls(calls: ServedCalls, share: number): ServedCalls {

@@ -1,6 +1,7 @@
 import type { CallReport, OutsideReport, ProcessReport } from '../../cluster/admin/admin-protocol.ts';
 import type { JobReport } from '../../cluster/admin/job-report.ts';
 import { type OutgoingRate, outgoingRatesBetween, type ServedCalls, servedBetween } from './call-rates.ts';
+import type { EndedEarlyCalls } from './early-calls.ts';
 import { type NodeService, servicesBetween } from './service-rates.ts';
 
 /** What a node did between two of its reports. */
@@ -18,6 +19,8 @@ export interface NodeActivity {
   readonly isTruncated?: boolean;
   readonly served: readonly ServedCalls[];
   readonly made: readonly OutgoingRate[];
+  /** Set for a node that has joined or restarted while the page was open. */
+  readonly earlyCalls?: readonly EndedEarlyCalls[] | undefined;
   readonly services: readonly NodeService[];
   readonly outside?: OutsideReport | undefined;
   readonly jobs?: readonly JobReport[] | undefined;

@@ -38,6 +38,8 @@ export class RecentSamples<T> {
   readonly #discardedSerials = new Map<string, number>();
   /** The number of the newest interval. */
   #serial = 0;
+  /** The newest interval that {@link clear} has discarded. */
+  #clearedSerial = 0;
 
   /** Adds the samples of a new interval. Samples without calls take no memory. */
   add(samples: readonly Sample<T>[]): void {
@@ -45,6 +47,13 @@ export class RecentSamples<T> {
     for (const sample of samples)
       if (Math.abs(sample.count) > 0)
         findOrAdd(this.#samplesByName, sample.name, () => []).push({ ...sample, serial: this.#serial });
+  }
+
+  /** Discards all samples, so that every window begins with the next interval. */
+  clear(): void {
+    this.#samplesByName.clear();
+    this.#discardedSerials.clear();
+    this.#clearedSerial = this.#serial;
   }
 
   /** Adds this node's counts to the {@link Totals} of all nodes. */
@@ -84,7 +93,7 @@ export class RecentSamples<T> {
 
   /** Shortens a window so that it covers no interval whose sample was discarded. */
   knownPartOf(window: number, name: string): number {
-    return Math.min(window, this.#serial - (this.#discardedSerials.get(name) ?? 0));
+    return Math.min(window, this.#serial - (this.#discardedSerials.get(name) ?? this.#clearedSerial));
   }
 
   /** Returns the values of a name, which {@link trim} has already limited to this window. */

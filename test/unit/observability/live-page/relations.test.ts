@@ -37,6 +37,17 @@ describe('the relations between roles', () => {
     assert.deepEqual(confirmedAfter(...Array(5).fill(both), [MEMBERS], both), [MEMBERS]);
     assert.deepEqual(confirmedAfter(...Array(6).fill(both)), both);
   });
+
+  it('forget clients that six overviews in a row lack, and keep the members', () => {
+    const both = [MEMBERS, CLIENTS_AT_WORKER];
+    assert.deepEqual(confirmedAfter(...Array(6).fill(both), ...Array(6).fill([])), [MEMBERS]);
+  });
+
+  it('keep clients whose calls are missing from some overviews', () => {
+    const both = [MEMBERS, CLIENTS_AT_WORKER];
+    const pause = Array(5).fill([MEMBERS]);
+    assert.deepEqual(confirmedAfter(...Array(6).fill(both), ...pause, both, ...pause), both);
+  });
 });
 
 function confirmedAfter(...overviews: readonly (readonly Relation[])[]): readonly Relation[] {
