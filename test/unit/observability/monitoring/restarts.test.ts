@@ -94,6 +94,7 @@ describe('a worker that has restarted', () => {
     assert.deepEqual(page.states(), ['gateway alive', 'w0 alive']);
     assert.match(page.headline(), /^failing: 60 % of the calls of Llm failed/);
     assert.equal(page.latest.nodes[1]?.period?.longestMs, 5_000);
+    assert.equal(page.latest.total.failedShare?.toFixed(2), '0.60', 'the chart agrees with the headline');
   });
 });
 
