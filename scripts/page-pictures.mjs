@@ -40,7 +40,7 @@ for (const colorScheme of ['light', 'dark']) {
   await page.emulateMedia({ colorScheme });
   await sleep(1_000);
   const path = `docs/images/page-${colorScheme}.png`;
-  const { y, height } = await page.locator('.now').boundingBox();
+  const { y, height } = await page.locator('.events').boundingBox();
   await page.screenshot({ path, clip: { x: 0, y: 0, width: WIDTH, height: Math.ceil(y + height + 12) } });
   execFileSync('pngquant', ['--force', '--strip', '--speed=1', `--output=${path}`, path]);
   console.log(`wrote ${path}`);

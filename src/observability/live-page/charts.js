@@ -70,7 +70,8 @@ export function charts(history, pointedAtMs, point) {
   return html`
     <section class="chart">
       <h2>Calls a second ${ageLabel}</h2>
-      <p><b>${sumText(callsPerSecond, shownMoment.isPartial, countText)}</b> ${periodNote} ${unfinishedCallsText(shownMoment)}</p>
+      <p><b>${sumText(callsPerSecond, shownMoment.isPartial, countText)}</b> ${periodNote}</p>
+      <p class="unfinished">${unfinishedCallsText(shownMoment)}</p>
       ${plot(chartView, [{ of: (moment) => moment.callsPerSecond, kind: 'calls filled' }], { least: 1, text: countText })}
     </section>
     <section class="chart">

@@ -41,7 +41,7 @@ const SUBMISSIONS_LABEL = 'Failed submissions';
 const QUEUE_COLUMNS = /** @type {const} */ ([
   {
     field: 'waiting',
-    label: 'Waiting',
+    label: 'Not started',
     style: 'warn',
     hint: "Jobs that wait for a worker, or for their tenant's turn",
   },

@@ -27,7 +27,7 @@ export function methodTable(served, nodes) {
   if (methods.length === 0)
     return html`<p class="hint">${isPartial ? 'Figures are missing, so the calls are unknown.' : 'No call was served recently.'}</p>`;
   const sortedMethods = methods.sort((a, b) => a.method.localeCompare(b.method, 'en'));
-  return html`<div class="scroll"><table>
+  return html`<div class="scroll methods"><table>
     <thead><tr><th>Method</th><th>Calls/s</th><th>Failed</th><th class="extra">p50</th><th>p99</th><th>In flight</th><th>Period</th></tr></thead>
     <tbody>${sortedMethods.map(
       (rate) => html`<tr>
