@@ -97,7 +97,7 @@ describe('the live page of a mesh', { skip: existsSync(CHROMIUM) ? false : `ther
       await shows(texts('tr:nth-child(-n + 2) td.state'), ['failing', 'affected']);
       assert.equal(
         await page.evaluate("getComputedStyle(document.querySelector('.node.failing')).borderTopColor"),
-        'rgb(224, 49, 49)',
+        'rgb(201, 42, 42)',
       );
       await saveScreenshot('page-40.png');
     });

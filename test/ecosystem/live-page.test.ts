@@ -61,7 +61,7 @@ describe('the live page', needs('chromium'), () => {
     for (let left = 30; left > 0; left--, await sleep(100)) assert.equal(await page.evaluate(hasDrawn(DOTS)), false);
   });
 
-  it('loads in seven tabs, which go on when the others close', async (t) => {
+  it('loads in seven tabs with one stream, and goes on when the other tabs close', async (t) => {
     const scene = await startScene(t);
     const pages: Page[] = [];
     for (let left = 7; left > 0; left--) {
@@ -70,6 +70,9 @@ describe('the live page', needs('chromium'), () => {
     }
     await scene.cluster.node('first');
     for (const page of pages) await scene.loadUntil(page.getByText('first joined'));
+    for (let left = 50; left > 0 && scene.streams.size !== 1; left--, await sleep(100))
+      await scene.cluster.load(1, scene.cluster.callWork);
+    assert.equal(scene.streams.size, 1);
     const stranger = await scene.open('');
     await stranger.getByLabel('Token of this page').waitFor();
     await scene.cluster.load(2, scene.cluster.callWork);
@@ -156,7 +159,9 @@ describe('the live page', needs('chromium'), () => {
     const cluster = await new IncidentCluster().start(waitForWorkerMs);
     const source = new NodeSource(cluster.gateway);
     const livePage = new LivePage(source, cluster.network.clock, { token: TOKEN });
+    const streams = new Set<unknown>();
     const http = createServer((request, response) => {
+      if (request.url === '/api/stream') streams.add(response.on('close', () => streams.delete(response)));
       // Only the build puts this file beside the others.
       if (request.url !== '/lit-html.js') void livePage.respond(request, response);
       else response.writeHead(200, { 'content-type': 'text/javascript' }).end(readFileSync('dist/page/lit-html.js'));
@@ -177,7 +182,7 @@ describe('the live page', needs('chromium'), () => {
         await cluster.load(1, call);
       await expected.waitFor();
     };
-    return { cluster, source, url, open, loadUntil };
+    return { cluster, source, streams, url, open, loadUntil };
   }
 });
 
