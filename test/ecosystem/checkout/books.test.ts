@@ -10,6 +10,7 @@ import { type Order, Shop } from './shop.ts';
 
 const ORDERS = ['orders-1', 'orders-2'];
 const SLOW = { timeout: 480_000 };
+const LONGER_THAN_WAIT_FOR_WORKER_MS = 13_000;
 
 // These tests mostly wait for takeovers and pauses, so they run at the same time.
 describe('the books of examples/checkout', { ...needs('redis-server'), concurrency: true }, () => {
@@ -55,6 +56,20 @@ describe('the books of examples/checkout', { ...needs('redis-server'), concurren
     for (const kind of ['shipped', 'undeliverable', 'declined']) assert.ok(kinds.has(kind), `No order was ${kind}`);
     assert.ok(closedTabs > 0);
     t.diagnostic(`${orders.length} orders, ${paidOrders(books).length} paid, ${closedTabs} closed tabs`);
+  });
+
+  it('have a parcel after a long outage of a carrier that the orders have never reached', SLOW, async (t) => {
+    const shop = await Shop.create(t);
+    await shop.start(['gateway', 'orders', 'payments', 'mail']);
+    const startCarrierLate = async () => {
+      await shop.until('a charge', async () => paidOrders(await readBooks(shop.redis)).length > 0);
+      await sleep(LONGER_THAN_WAIT_FOR_WORKER_MS);
+      await shop.start(['shipping']);
+    };
+    const order = { key: 'a', city: 'Ely', cardToken: 'visa' };
+    const [{ parcel, message }] = await Promise.all([shop.place(order), startCarrierLate()]);
+    assert.ok(parcel, message);
+    assert.deepEqual(audit(await shop.settledBooks()), []);
   });
 
   it('have a mail and no refund for a job that has failed after its shipment', SLOW, async (t) => {
