@@ -72,6 +72,18 @@ describe('the books of examples/checkout', { ...needs('redis-server'), concurren
     assert.deepEqual(audit(await shop.settledBooks()), []);
   });
 
+  it('give a repeated step its first result, although it would be refused now', SLOW, async (t) => {
+    const shop = await Shop.create(t);
+    await shop.start(['gateway', 'payments', 'shipping', 'mail']);
+    const order = { key: 'a', city: 'Atlantis', cardToken: 'expired' };
+    const id = await shop.submit(order);
+    // These entries stand for a first run, from the time before the bank and the carrier refused.
+    await shop.redis.use((client) => client.hset('charges', id, JSON.stringify({ receipt: 'first' })));
+    await shop.redis.use((client) => client.hset('parcels', id, JSON.stringify({ parcel: 'first' })));
+    await shop.start(['orders']);
+    assert.deepEqual(await shop.place(order), { id, receipt: 'first', parcel: 'first' });
+  });
+
   it('have a mail and no refund for a job that has failed after its shipment', SLOW, async (t) => {
     const { id, books } = await failAfterShipment(t, await Shop.create(t));
     assert.deepEqual(audit(books), []);

@@ -77,21 +77,15 @@ export class Shop {
   }
 
   /** Does what the page does, until `tab` aborts. Returns the job's id, and the result or the error. */
-  async place({ key, city, cardToken }: Order, tab: AbortSignal = this.#closed.signal) {
-    const headers = { 'content-type': 'application/json', 'idempotency-key': key, 'x-user': `customer-${key}` };
-    const post = async (route: string, request: object) => {
-      const options = { method: 'POST', headers, body: JSON.stringify(request), signal: tab };
-      for (;;) {
-        const body = await fetch(`${this.#url}/orders/${route}`, options)
-          .then((response) => response.json())
-          .catch(() => ({ code: 'UNAVAILABLE' }));
-        if (route === 'submit' ? body.id !== undefined : body.code !== 'UNAVAILABLE') return body;
-        assert.equal(body.code, 'UNAVAILABLE', body.message);
-        await sleep(200, undefined, { signal: tab });
-      }
-    };
-    const { id } = await post('submit', { delivery: { quantity: 2, city }, cardToken });
-    return { id, ...(await post('result', { id })) };
+  async place(order: Order, tab: AbortSignal = this.#closed.signal) {
+    const id = await this.submit(order, tab);
+    return { id, ...(await this.#post('result', { id }, { key: order.key, tab })) };
+  }
+
+  /** Returns the job's id, without waiting for its end. */
+  async submit({ key, city, cardToken }: Order, tab: AbortSignal = this.#closed.signal): Promise<string> {
+    const { id } = await this.#post('submit', { delivery: { quantity: 2, city }, cardToken }, { key, tab });
+    return id;
   }
 
   /** Waits until each paid order has its mail, which is its last step, and otherwise returns the books as they are. */
@@ -116,6 +110,19 @@ export class Shop {
     this.#closed.abort();
     await this.kill([...this.#running.keys()]);
     await this.redis.kill();
+  }
+
+  async #post(route: string, request: object, { key, tab }: { key: string; tab: AbortSignal }) {
+    const headers = { 'content-type': 'application/json', 'idempotency-key': key, 'x-user': `customer-${key}` };
+    const options = { method: 'POST', headers, body: JSON.stringify(request), signal: tab };
+    for (;;) {
+      const body = await fetch(`${this.#url}/orders/${route}`, options)
+        .then((response) => response.json())
+        .catch(() => ({ code: 'UNAVAILABLE' }));
+      if (route === 'submit' ? body.id !== undefined : body.code !== 'UNAVAILABLE') return body;
+      assert.equal(body.code, 'UNAVAILABLE', body.message);
+      await sleep(200, undefined, { signal: tab });
+    }
   }
 
   /** The tests start dozens of processes, and tsx would slow each start down. */
