@@ -54,6 +54,13 @@ describe('the page of examples/checkout', { skip: needs('chromium').skip || need
   const order = (page: Page) => page.getByRole('button', { name: 'Order' }).click();
   const see = (page: Page, text: string) => page.getByRole('status').getByText(text).waitFor();
 
+  /** Orders without the browser's own check of the form. */
+  async function orderUnchecked(page: Page, quantity: number): Promise<void> {
+    await page.locator('form').evaluate((form) => form.setAttribute('novalidate', ''));
+    await page.getByLabel('Boxes').fill(`${quantity}`);
+    await order(page);
+  }
+
   it('uses a new key after each refusal, and the customer gets the mails', async (t) => {
     const { page, keys } = await visit(t);
     await page.getByLabel('Card token').fill('expired');
@@ -118,6 +125,38 @@ describe('the page of examples/checkout', { skip: needs('chromium').skip || need
     await tab.reload();
     await tab.locator('form').waitFor();
     assert.equal(keys.length, 1);
+  });
+
+  it('shows the error and the form after submit has refused an invalid request', async (t) => {
+    const { page, keys } = await visit(t);
+    await orderUnchecked(page, -1);
+    await see(page, 'Please correct your order');
+    assert.match(await page.getByRole('status').innerText(), /quantity/);
+    await page.getByLabel('Boxes').fill('1');
+    await order(page);
+    await see(page, 'is on its way');
+    assert.equal(new Set(keys).size, 2);
+  });
+
+  it('asks for a login after submit has refused it, and then repeats the order with its key', async (t) => {
+    const { page, keys } = await visit(t);
+    const json = { code: 'UNAUTHENTICATED', message: 'The session has expired' };
+    await page.route('**/submit', (route) => route.fulfill({ status: 401, json }), { times: 1 });
+    await order(page);
+    await see(page, 'Please log in');
+    assert.ok(await page.locator('form').isHidden());
+    await page.reload();
+    await see(page, 'is on its way');
+    assert.deepEqual(keys, [keys[0], keys[0]]);
+  });
+
+  it('invites no new order after INVALID_ARGUMENT from a job that exists', async (t) => {
+    const { page } = await visit(t);
+    const json = { code: 'INVALID_ARGUMENT', message: 'A step has refused its request' };
+    await page.route('**/result', (route) => route.fulfill({ status: 400, json }));
+    await order(page);
+    await see(page, 'Please do not order again');
+    assert.ok(await page.locator('form').isHidden());
   });
 
   it('stops with its Redis at Ctrl+C', { timeout: 120_000 }, async () => {
