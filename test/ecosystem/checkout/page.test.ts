@@ -131,11 +131,20 @@ describe('the page of examples/checkout', { skip: needs('chromium').skip || need
     const { page, keys } = await visit(t);
     await orderUnchecked(page, -1);
     await see(page, 'Please correct your order');
-    assert.match(await page.getByRole('status').innerText(), /quantity/);
+    assert.match(await page.getByRole('status').textContent(), /quantity/);
     await page.getByLabel('Boxes').fill('1');
     await order(page);
     await see(page, 'is on its way');
     assert.equal(new Set(keys).size, 2);
+  });
+
+  it('gets a refusal from the server for a quantity outside of 1 to 100', async (t) => {
+    for (const quantity of [0, 101, 9_544_372]) {
+      const { page } = await visit(t);
+      await orderUnchecked(page, quantity);
+      await see(page, 'Please order from 1 to 100 boxes');
+      assert.ok(await page.locator('form').isVisible());
+    }
   });
 
   it('asks for a login after submit has refused it, and then repeats the order with its key', async (t) => {
