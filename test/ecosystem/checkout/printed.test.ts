@@ -29,7 +29,9 @@ describe(PAGE, { ...needs('redis-server'), timeout: 180_000 }, () => {
     const { fetch } = globalThis;
     mock.method(globalThis, 'fetch', (path, options) => fetch(new URL(path, `http://127.0.0.1:${http}`), options));
     page = await import(pathToFileURL(join(FOLDER, 'page.js')).href);
-    await Promise.all([start('gateway'), start('orders')]);
+    await start('gateway');
+    // A missing service gives UNIMPLEMENTED only if its caller knows another worker.
+    await Promise.all([start('orders'), start('orders')]);
   });
 
   after(async () => {
@@ -50,7 +52,7 @@ describe(PAGE, { ...needs('redis-server'), timeout: 180_000 }, () => {
 
   // The later tests use the providers that this one starts.
   it('ships an order and writes its mail, although the providers start more than 10 s late', async () => {
-    const [outcome, providers] = await Promise.all([place('late'), sleep(11_000).then(() => start('providers'))]);
+    const [outcome, providers] = await Promise.all([place('late'), sleep(12_000).then(() => start('providers'))]);
     assert.equal(outcome, 'shipped');
     await providers.waitFor(SHIPPED_MAIL);
   });
