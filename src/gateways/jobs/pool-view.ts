@@ -33,6 +33,12 @@ export class PoolView {
     this.slots = (lone ? [lone] : ready).reduce((sum, worker) => sum + this.#slotsOf(worker), 0);
   }
 
+  /** Whether a worker is ready now, and not only at the last refresh. */
+  hasWorkers(): boolean {
+    this.refresh();
+    return this.slots > 0;
+  }
+
   /** Returns how many of a tenant's jobs may run, which is 0 while there is no worker. */
   capOf(tenant: string): number {
     if (this.slots === 0) return 0;

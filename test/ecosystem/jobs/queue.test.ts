@@ -113,6 +113,43 @@ describe('the queue of jobs', TOGETHER, () => {
     assert.deepEqual(await positions(), [1, 2, 3]);
   });
 
+  it("puts an interrupted job before the other tenants' jobs of its turn", LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const jobs = scene.jobs('render');
+    // The jobs behind the head of the queue share the next turn.
+    await jobs.submit({ name: 'head' }, ACME);
+    const tenants = ['a', 'b', 'c'];
+    const ids = {};
+    for (const tenant of tenants) ids[tenant] = (await jobs.submit({ name: tenant, waits: true }, { tenant })).id;
+    const worker = await scene.worker({ capacity: 1 });
+    await until(() => scene.starts('a').length, 1);
+    await worker.close({ graceMs: 0 });
+    const positions = () =>
+      Promise.all(tenants.map(async (tenant) => (await jobs.status(ids[tenant], { tenant })).position));
+    await until(async () => (await positions()).every(Boolean));
+    assert.deepEqual(await positions(), [1, 2, 3]);
+    scene.release();
+    await scene.worker({ capacity: 1 });
+    await until(() => scene.starts().length, 5);
+    assert.deepEqual(namesOf(scene.starts()), ['head', 'a', 'a', 'b', 'c']);
+  });
+
+  it("serves other tenants while the pool refuses one tenant's job again and again", LIMITED, async (t) => {
+    const tenantLimits = (tenant) => (tenant === 'capped' ? { maxRunningCalls: 1, maxWaitingCalls: 0 } : undefined);
+    const scene = await startScene(t, { workers: { tenantLimits } });
+    await scene.worker({ capacity: 2 });
+    const call = scene.node.client(studio).charge({ name: 'call', waits: true }, { ...CAPPED, timeoutMs: 100_000 });
+    await until(() => scene.starts('call').length, 1);
+    const jobs = scene.jobs('charge');
+    await jobs.submit({ name: 'refused' }, CAPPED);
+    await until(() => scene.log.some((line) => line.includes('a job waits again')));
+    await submitAll(jobs, tasks('other', 10));
+    await until(() => scene.starts().length, 11);
+    scene.release();
+    await call;
+    await until(() => scene.starts('refused').length, 1);
+  });
+
   it('serves jobs in order of arrival when its turns have run out, until it is empty', LIMITED, async (t) => {
     const scene = await startScene(t);
     const jobs = scene.jobs('charge', { runs: false });

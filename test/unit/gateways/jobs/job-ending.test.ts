@@ -5,9 +5,10 @@ import {
   changedError,
   fromServer,
   fromShutdown,
+  KEY_MOVED_KEY,
   RpcError,
 } from '../../../../src/base/errors/rpc-error.ts';
-import { endingAfter, INTERRUPTED, mayStart } from '../../../../src/gateways/jobs/job-ending.ts';
+import { endingAfter, goesFirst, INTERRUPTED, mayStart } from '../../../../src/gateways/jobs/job-ending.ts';
 import { methodMismatch } from '../../../../src/rpc/engine/served-methods.ts';
 
 const ONCE = { isIdempotent: false, hasResume: false, maxAttempts: undefined, items: 0, losses: 0, pauses: 0 };
@@ -95,6 +96,26 @@ describe('the ending of a job whose call has failed', () => {
       ),
     );
   });
+});
+
+describe('a job that waits again', () => {
+  const USUAL = { hasLostWorker: false, isRunnerClosing: false, hasWorkers: true };
+  const keyMoved = error('UNAVAILABLE', { notTaken: true, metadata: { [KEY_MOVED_KEY]: '1' } });
+
+  for (const [what, thrown, circumstances, expected] of [
+    ['it has lost a worker', refusal('UNAVAILABLE'), { hasLostWorker: true }, true],
+    ['a shutdown has stopped its handler', shutdown, {}, true],
+    ['its runner is closing', error('CANCELLED'), { isRunnerClosing: true }, true],
+    ['the pool has no workers', refusal('UNAVAILABLE'), { hasWorkers: false }, true],
+    ['its tenant has reached a limit', refusal('RESOURCE_EXHAUSTED'), {}, false],
+    ['a ready worker refuses it', refusal('UNAVAILABLE'), {}, false],
+    ['a worker refuses its key', keyMoved, {}, false],
+    ['its worker lacks the method', refusal('UNIMPLEMENTED'), {}, false],
+    ['its wait has timed out', refusal('DEADLINE_EXCEEDED'), {}, false],
+  ]) {
+    it(`${expected ? 'goes first' : 'lets other jobs pass'} if ${what}`, () =>
+      assert.equal(goesFirst(thrown, { ...USUAL, ...circumstances }), expected));
+  }
 });
 
 describe('a run of a job', () => {
