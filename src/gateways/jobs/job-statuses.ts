@@ -31,7 +31,7 @@ export class JobStatuses {
   }
 
   async #describeAll(jobs: readonly StoredJob[]): Promise<AnyStatus[]> {
-    const statuses = jobs.map((job) => toStatus<never>(job) as AnyStatus);
+    const statuses = jobs.map((job) => toStatus<never>(job));
     const isReadableByFingerprint = new Map<string, boolean>();
     for (const [index, job] of jobs.entries()) {
       if (job.state !== 'failed' && job.readItems.length === 0) continue;
