@@ -7,7 +7,7 @@ export async function isTruncated(path: string, format: string): Promise<boolean
   if (format.startsWith('mov,')) return endsInBox(file);
   if (format === 'avi' || format === 'wav') return endsInRiffChunk(file);
   if (format === 'ogg') return endsInOggPage(await toBuffer(file.slice(-MAX_OGG_PAGE_BYTES)));
-  if (format === 'mpegts') return endsInTransportPacket(await toBuffer(file.slice(-1_024)));
+  if (format === 'mpegts') return endsInTransportPacket(await toBuffer(file.slice(-MAX_PADDING_BYTES)));
   return false;
 }
 
@@ -51,6 +51,9 @@ function endsInOggPage(tail: Buffer): boolean {
 
 /** A packet has 188 bytes, and begins with 0x47. Some recorders put 4 bytes before each packet, or 16 after it. */
 function endsInTransportPacket(tail: Buffer): boolean {
+  // Some recorders fill their last block with zeros. More zeros are the rest of an unfinished download.
+  const isPadded = tail.subarray(-16).every((byte) => byte === 0) && tail.some((byte) => byte !== 0);
+  if (isPadded) return false;
   const endsWithPackets = (stride: number, lastBytes: number): boolean =>
     [0, 1, 2].every((index) => tail.at(-lastBytes - index * stride) === 0x47);
   return !(endsWithPackets(188, 188) || endsWithPackets(192, 188) || endsWithPackets(204, 204));
@@ -61,3 +64,4 @@ async function toBuffer(blob: Blob): Promise<Buffer> {
 }
 
 const MAX_OGG_PAGE_BYTES = 65_307;
+const MAX_PADDING_BYTES = 65_536;

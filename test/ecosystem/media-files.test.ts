@@ -84,6 +84,11 @@ describe('the converter of examples/media-pool', needs('ffmpeg'), () => {
     ['two joined recordings of MPEG-TS', 'cat film.ts film.ts', 'mp4'],
     ['a FLAC with an ID3 tag at its end', 'cat song.flac; printf TAG; head -c 125 /dev/zero', 'mp3'],
     ['a broadcast that begins between two key frames', `tail -c +${188 * 30 + 1} film.ts`, 'mp4'],
+    ['a FLAC whose beginning was trimmed without encoding', 'ffmpeg -ss 1 -i song.flac -c copy -f flac -', 'mp3'],
+    ['a FLAC whose end was trimmed without encoding', 'ffmpeg -i song.flac -t 2 -c copy -f flac -', 'mp3'],
+    ['a segment of a FLAC', 'ffmpeg -i song.flac -c copy -f segment part%d.flac && cat part1.flac', 'mp3'],
+    ['joined segments of MPEG-TS', 'ffmpeg -i film.mp4 -c copy -f segment part%d.ts && cat part?.ts', 'mp4'],
+    ['an MPEG-TS that is padded with zeros', 'cat film.ts; head -c 1000 /dev/zero', 'mp4'],
     ['an MP4 that was trimmed without encoding', 'ffmpeg -ss 1.5 -i film.mp4 -c copy cut.mp4 && cat cut.mp4', 'mp4'],
   ]) {
     it(`converts ${what}`, async () => {
@@ -92,6 +97,22 @@ describe('the converter of examples/media-pool', needs('ffmpeg'), () => {
       assert.ok(shares.at(-1) > 0.5, shares.join());
     });
   }
+
+  it('converts a broadcast that was stopped between two packets, within a frame of its video or its sound', async () => {
+    shell('ffmpeg -i film.mp4 -c:v mpeg2video -c:a ac3 broadcast.ts', folder);
+    for (const stream of ['v', 'a']) {
+      const command = `ffprobe -v error -select_streams ${stream} -show_entries packet=pos -of csv=p=0 broadcast.ts`;
+      const lastStart = Number(shell(command, folder).match(/\d+/g).at(-2));
+      await convert(read('broadcast.ts').subarray(0, lastStart + 188), 'mp4');
+    }
+  });
+
+  it('refuses an unfinished download of MPEG-TS whose rest is zeros', async () => {
+    await assert.rejects(
+      convert(Buffer.concat([read('film.ts').subarray(0, 30_001), Buffer.alloc(100_000)]), 'mp4'),
+      DAMAGED,
+    );
+  });
 
   it('refuses an MP4 that is cut exactly between two frames', async () => {
     const positions = shell('ffprobe -v error -show_entries packet=pos -of csv=p=0 fast.mp4', folder).match(/\d+/g);
