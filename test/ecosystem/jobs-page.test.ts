@@ -26,6 +26,7 @@ import { needs } from './shell.ts';
 /** A job that takes this long runs until a test ends it. */
 const ENDLESS_MS = 600_000;
 const QUOTA_BYTES = 2 ** 20;
+const LOGIN_CHANGED = 'The upload has stopped, because the login has changed.';
 const UNREACHABLE = 'The service cannot be reached.';
 
 describe('the page of the template jobs', { skip: needs('chromium').skip || needs('redis-server').skip }, () => {
@@ -402,6 +403,33 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     assert.equal(await download(row), 'a.txt'.repeat(100));
   });
 
+  it('keeps a failed job whose file no longer fits the quota at Retry, until there is room', async () => {
+    await start('worker');
+    const results = join(folder, '.data/results');
+    const page = await openTab();
+    const text = 'x'.repeat(600_000);
+    renameSync(results, `${results}.away`);
+    writeFileSync(results, '');
+    const row = await upload(page, 'a.txt', text);
+    try {
+      await row.getByText('Failed.').waitFor();
+    } finally {
+      rmSync(results);
+      renameSync(`${results}.away`, results);
+    }
+    await kill('worker');
+    const fillerId = await submit('filler.txt', text, { 'file-size': `${text.length}` });
+    await start('worker', `SLOW_MS=${ENDLESS_MS}`);
+    await page.reload();
+    await rowOf(page, 'filler.txt').getByText('Running on').waitFor();
+    await row.getByRole('button', { name: 'Retry' }).click();
+    await page.getByText('a.txt: The file is larger than the rest of your quota').waitFor();
+    await post('cancel', fillerId);
+    await page.getByText('Ada has used 0 bytes').waitFor();
+    await row.getByRole('button', { name: 'Retry' }).click();
+    await row.getByText('Running on').waitFor();
+  });
+
   it('offers no Retry for a job that would fail again', async () => {
     await submit('empty.txt', '');
     await submit('large.txt', 'x'.repeat(QUOTA_BYTES + 1));
@@ -450,6 +478,42 @@ describe('the page of the template jobs', { skip: needs('chromium').skip || need
     await page.evaluate('dispatchEvent(new Event("focus"))');
     await page.getByText('Ben has used').waitFor();
     await expectNoSecrets(page);
+  });
+
+  it("does not put an upload that waits for an outage into the next user's account", async () => {
+    const page = await openTab();
+    await page.route('**/api/submit', (route) => route.abort());
+    await upload(page, 'secret.txt');
+    await page.locator('.upload').getByText('Reconnecting…').waitFor();
+    // The page cannot learn of the next user before it repeats the upload.
+    await page.route('**/api/account', (route) => route.abort());
+    await logIn(`Bén ${randomUUID()} 李`, { name: 'Ben' });
+    await page.unroute('**/api/submit');
+    await page.locator('.upload').waitFor({ state: 'hidden' });
+    assert.deepEqual(await list(), []);
+    assert.equal(await page.textContent('#file-error'), LOGIN_CHANGED);
+    await expectNoSecrets(page);
+    await page.unroute('**/api/account');
+    await (await upload(page, 'own.txt')).getByText('in the queue').waitFor();
+  });
+
+  it('says that the login has changed if Compress is pressed just after another user has logged in', async () => {
+    const page = await openTab();
+    await page.getByText('Ada has used').waitFor();
+    await logIn(randomUUID(), { name: 'Ben' });
+    await upload(page, 'secret.txt');
+    await page.getByText('Ben has used').waitFor();
+    assert.equal(await page.textContent('#file-error'), LOGIN_CHANGED);
+    assert.deepEqual(await list(), []);
+    await expectNoSecrets(page);
+  });
+
+  it('clears a tab that does not poll when the user logs out in another one', async () => {
+    const hidden = await openTabWithSecrets();
+    await hidden.evaluate("Object.defineProperty(document, 'hidden', { value: true })");
+    await (await openTab()).getByRole('button', { name: 'Log out' }).click();
+    await hidden.getByText('You are not logged in.').waitFor();
+    await expectNoSecrets(hidden);
   });
 
   it('logs a user out, stops their upload, and keeps nothing of them', async () => {

@@ -12,6 +12,7 @@ export class AccountPanel {
   readonly #text = find(document, '#account');
   readonly #button = find(document, '#log-out');
   readonly #error = find(document, '#log-out-error');
+  readonly #otherTabs = new BroadcastChannel('logout');
   #userId: string | undefined;
 
   constructor(feed: JobFeed) {
@@ -19,10 +20,16 @@ export class AccountPanel {
     feed.addEventListener('change', () => void this.#refresh());
     feed.addEventListener('userleft', () => this.#clear());
     this.#button.onclick = () => this.#logOut();
+    this.#otherTabs.onmessage = () => feed.forgetUser();
+  }
+
+  /** With this header, the gateway refuses an upload if another user has logged in meanwhile. */
+  get userHeader(): Record<string, string> {
+    return { 'expected-user': encodeURIComponent(this.#userId ?? '') };
   }
 
   /** Returns why the service would refuse a file. A browser may show the gateway's own refusal only after it has sent the whole file. */
-  async findProblem({ size }: File, signal?: AbortSignal): Promise<string | undefined> {
+  async findProblem({ size }: { size: number }, signal?: AbortSignal): Promise<string | undefined> {
     const account = await this.#read(signal);
     if (account === undefined) return LOG_IN_FIRST;
     const { maxFileBytes, maxOpenJobs } = account;
@@ -73,8 +80,9 @@ export class AccountPanel {
     try {
       await fetch('/login', { method: 'DELETE', signal: AbortSignal.timeout(TIMEOUT_MS) });
       // The response cannot delete a cookie that was set for another domain than COOKIE_DOMAIN.
-      if (await this.#read()) setText(this.#error, 'You are still logged in. To log out, delete the cookies of this site.');
-      else this.#feed.forgetUser();
+      if (await this.#read()) return setText(this.#error, 'You are still logged in. To log out, delete the cookies of this site.');
+      this.#feed.forgetUser();
+      this.#otherTabs.postMessage('logout');
     } catch {
       setText(this.#error, 'You may still be logged in, because the service cannot be reached. Try again.');
     }

@@ -18,8 +18,11 @@ export async function cancel(id: string): Promise<Outcome> {
 }
 
 /** Replaces a failed job with a new one. The failed job is removed, because it cannot be retried a second time. */
-export async function retry(id: string): Promise<Outcome> {
+export async function retry(id: string, findProblem: () => Promise<string | undefined>): Promise<Outcome> {
   try {
+    // A new job above the quota would fail for good, and take the upload with it.
+    const problem = await untilAnswered(findProblem);
+    if (problem) return { problem };
     const next = await untilAnswered(() => api.call('retry', { id }, OPTIONS));
     return { ...(await remove(id)), nextId: next.id };
   } catch (error) {

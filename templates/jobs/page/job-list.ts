@@ -4,16 +4,21 @@ import { createElement, find, formatBytes, keepTabOpen, setHidden, setText, show
 import { cancel, download, type Outcome, remove, retry } from './job-actions.ts';
 import { isOpen, type JobFeed } from './job-feed.ts';
 
+/** Returns why the service would not run a job's file now, for users. */
+type FindProblem = (job: Job) => Promise<string | undefined>;
+
 export class JobList {
   readonly #feed: JobFeed;
+  readonly #findRetryProblem: FindProblem;
   readonly #section = createElement(SECTION);
   readonly #heading = find(this.#section, 'h2');
   readonly #rows = new Map<string, HTMLElement>();
   /** For each job, the action that the service has not confirmed yet. */
   readonly #pending = new Map<string, Action>();
 
-  constructor(feed: JobFeed, parent: HTMLElement) {
+  constructor(feed: JobFeed, parent: HTMLElement, findRetryProblem: FindProblem = async () => undefined) {
     this.#feed = feed;
+    this.#findRetryProblem = findRetryProblem;
     parent.append(this.#section);
     feed.addEventListener('change', () => this.#render());
     feed.addEventListener('userleft', () => this.#clear());
@@ -63,7 +68,7 @@ export class JobList {
       const button = createElement(`<button type="button" class="${action.name.toLowerCase()}">${action.name}</button>`);
       button.setAttribute('aria-label', `${action.name} ${label}`);
       // The second click of a double click could hit the button that has moved up, and remove another job.
-      button.onclick = ({ detail: clicks }) => clicks < 2 && this.#act(id, label, action);
+      button.onclick = ({ detail: clicks }) => clicks < 2 && this.#act(job, action);
       find(row, '.actions').append(button);
     }
     this.#rows.set(id, row);
@@ -92,18 +97,19 @@ export class JobList {
     }
   }
 
-  async #act(id: string, label: string, action: Action): Promise<void> {
+  async #act(job: Job, action: Action): Promise<void> {
+    const { id } = job;
     if (this.#pending.has(id)) return;
     const alert = find(this.#section, '.alert');
     setText(alert, '');
     this.#pending.set(id, action);
     this.#render();
-    const work = action.run(id);
+    const work = action.run(id, () => this.#findRetryProblem(job));
     // Some browsers take a download for leaving the page.
     const { problem, nextId = '' } = await (action.run === download ? work : keepTabOpen(work));
     // The user has left in the meantime.
     if (!this.#pending.has(id)) return;
-    if (problem) setText(alert, `${label}: ${problem}`);
+    if (problem) setText(alert, `${fileOf(job).name}: ${problem}`);
     const hasFocus = this.#rows.get(id)?.contains(document.activeElement);
     const reloaded = this.#feed.reload();
     if (!problem) await reloaded;
@@ -157,7 +163,7 @@ interface Action {
   name: string;
   isOffered(job: Job): boolean;
   pendingText?: string;
-  run(id: string): Promise<Outcome>;
+  run(id: string, findProblem: () => Promise<string | undefined>): Promise<Outcome>;
 }
 
 const ACTIONS: Action[] = [
