@@ -113,6 +113,43 @@ describe('the queue of jobs', TOGETHER, () => {
     assert.deepEqual(await positions(), [1, 2, 3]);
   });
 
+  it("puts an interrupted job before the other tenants' jobs of its turn", LIMITED, async (t) => {
+    const scene = await startScene(t);
+    const jobs = scene.jobs('render');
+    // The jobs behind the head of the queue share the next turn.
+    await jobs.submit({ name: 'head' }, ACME);
+    const tenants = ['a', 'b', 'c'];
+    const ids = {};
+    for (const tenant of tenants) ids[tenant] = (await jobs.submit({ name: tenant, waits: true }, { tenant })).id;
+    const worker = await scene.worker({ capacity: 1 });
+    await until(() => scene.starts('a').length, 1);
+    await worker.close({ graceMs: 0 });
+    const positions = () =>
+      Promise.all(tenants.map(async (tenant) => (await jobs.status(ids[tenant], { tenant })).position));
+    await until(async () => (await positions()).every(Boolean));
+    assert.deepEqual(await positions(), [1, 2, 3]);
+    scene.release();
+    await scene.worker({ capacity: 1 });
+    await until(() => scene.starts().length, 5);
+    assert.deepEqual(namesOf(scene.starts()), ['head', 'a', 'a', 'b', 'c']);
+  });
+
+  it("serves other tenants while the pool refuses one tenant's job again and again", LIMITED, async (t) => {
+    const tenantLimits = (tenant) => (tenant === 'capped' ? { maxRunningCalls: 1, maxWaitingCalls: 0 } : undefined);
+    const scene = await startScene(t, { workers: { tenantLimits } });
+    await scene.worker({ capacity: 2 });
+    const call = scene.node.client(studio).charge({ name: 'call', waits: true }, { ...CAPPED, timeoutMs: 100_000 });
+    await until(() => scene.starts('call').length, 1);
+    const jobs = scene.jobs('charge');
+    await jobs.submit({ name: 'refused' }, CAPPED);
+    await until(() => scene.log.some((line) => line.includes('a job waits again')));
+    await submitAll(jobs, tasks('other', 10));
+    await until(() => scene.starts().length, 11);
+    scene.release();
+    await call;
+    await until(() => scene.starts('refused').length, 1);
+  });
+
   it('serves jobs in order of arrival when its turns have run out, until it is empty', LIMITED, async (t) => {
     const scene = await startScene(t);
     const jobs = scene.jobs('charge', { runs: false });
@@ -297,5 +334,43 @@ describe('the queue of jobs', TOGETHER, () => {
       if (events.includes('"waitingCalls":7')) break;
     }
     assert.match(events, /"waitingCalls":7/);
+  });
+
+  it('names failing submissions and HTTP requests in rpcnet cluster stat, with their causes', LIMITED, async (t) => {
+    const scene = await startScene(t, { redis: ['--appendonly', 'no'] });
+    const jobs = scene.jobs('charge', { runs: false });
+    const authenticate = () => Promise.reject(new Error('The login is down'));
+    const gateway = new library.HttpGateway(scene.node, { authenticate, logger: scene.logger });
+    gateway.routes('/jobs', jobs.methods, { list: true });
+    // The command compares two samples, so the failures must go on while it runs.
+    const failures = setInterval(() => {
+      jobs.submit({ name: 'a' }, ACME).catch(() => undefined);
+      void gateway.fetch(new Request('http://gateway/jobs/list'));
+    }, 100);
+    const stat = async (flags = '') => {
+      const command = `${COMMAND} cluster stat ${scene.node.server.address} ${flags}`;
+      return (await promisify(exec)(command, { cwd: PROJECT })).stdout;
+    };
+    const unfit = 'Redis is unfit, as the log explains';
+    const bug = 'error INTERNAL at the gateway';
+    try {
+      await until(
+        async () => (await stat()).replaceAll(/ \([\d.]+\/s\)/g, '').match(/^.* fail for .*/gm),
+        [
+          `100.0 % of the HTTP requests fail for their callers: ${bug}`,
+          `100.0 % of the submissions of StudioService.charge fail for their callers: ${unfit}`,
+        ],
+      );
+      await until(
+        async () => {
+          const { services, failing } = JSON.parse(await stat('--json'));
+          const causes = failing.map(({ name, callerFaults }) => [name, callerFaults.causes]);
+          return { services: services.map(({ name }) => name), causes: Object.fromEntries(causes) };
+        },
+        { services: ['StudioService'], causes: { 'http:': [[bug, 1]], 'submit:StudioService.charge': [[unfit, 1]] } },
+      );
+    } finally {
+      clearInterval(failures);
+    }
   });
 });
