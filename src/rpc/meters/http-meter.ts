@@ -75,6 +75,11 @@ export class HttpMeter {
     return `${faultCauseOf(error) ?? `error ${error.code}`} at the gateway`;
   }
 
+  /** Whether a login or a route's function has failed only because of a call that a pool has counted. */
+  isFromCountedCall({ cause }: RpcError): boolean {
+    return isCountedFault(cause as RpcError);
+  }
+
   #record({ method: sentMethod, isEncrypted, route }: ArrivedRequest, outcome: HttpOutcome, ms: number): void {
     const { status, errorStatus = status ?? 0 } = outcome;
     const errorType = errorStatus >= 500 ? String(errorStatus) : undefined;

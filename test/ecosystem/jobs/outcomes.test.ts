@@ -90,6 +90,19 @@ describe('the outcomes of jobs', FEW_TOGETHER, () => {
     );
   });
 
+  it('name a definition that has changed since the submission', LIMITED, async (t) => {
+    const scene = await startScene(t);
+    await scene.worker();
+    const { charge } = library.studio.methods;
+    const former = { ...charge, fingerprint: 'a'.repeat(16), schema: { ...charge.schema, request: 'string' } };
+    await scene.jobs(former, { runs: false }).submit({ name: 'a' }, ACME);
+    scene.jobs({ ...charge, fingerprint: 'b'.repeat(16) });
+    await until(
+      () => outcomesOf(scene, 'job:StudioService.charge'),
+      oneFault('jobs were stored with another definition'),
+    );
+  });
+
   it('name a worker that has crashed', LIMITED, async (t) => {
     const scene = await startScene(t);
     const worker = await scene.spawn('worker');

@@ -16,7 +16,11 @@ import { eventsThenBreak, failing, hanging } from '../../../support/virtual-mode
 const Task = z.object({ ms: z.number().default(0), fails: z.string().optional() });
 const lab = defineService(
   'Lab',
-  { work: { input: Task, output: z.string() }, feed: { input: Task, output: stream(z.string()) } },
+  {
+    work: { input: Task, output: z.string() },
+    feed: { input: Task, output: stream(z.string()) },
+    store: { input: stream(z.instanceof(Uint8Array)), output: z.number() },
+  },
   { error: z.object({ kind: z.literal('quota') }) },
 );
 
@@ -40,7 +44,12 @@ class Scene extends OutsideCluster {
       yield 'first';
       yield await work(task, context);
     }
-    return lab.implement({ work, feed });
+    async function store(chunks) {
+      let bytes = 0;
+      for await (const chunk of chunks) bytes += chunk.length;
+      return bytes;
+    }
+    return lab.implement({ work, feed, store });
   }
 
   labWorker(capacity = 100, name = 'worker') {
@@ -55,7 +64,8 @@ class Scene extends OutsideCluster {
       const init = {
         method: 'POST',
         headers: { 'content-type': 'application/json', ...headers },
-        body: JSON.stringify(task),
+        body: task instanceof ReadableStream ? task : JSON.stringify(task),
+        duplex: 'half',
       };
       const response = await gateway.fetch(new Request(`http://front/lab/${name}`, init));
       await response.text();
@@ -148,6 +158,20 @@ describe('the headline of failed calls', () => {
     assert.equal(headline, 'alive: 2 nodes, all alive');
   });
 
+  it('stays green for a request or metadata that is too large', async () => {
+    const scene = await Scene.start();
+    await scene.labWorker();
+    const headline = await scene.headlineAfter(
+      () => scene.client.work({ fails: 'x'.repeat(5_000_000) }),
+      () => scene.client.work({}, { metadata: { large: 'x'.repeat(20_000) } }),
+    );
+    assert.deepEqual(
+      scene.results.map(({ reason }) => reason.code),
+      ['RESOURCE_EXHAUSTED', 'RESOURCE_EXHAUSTED'],
+    );
+    assert.match(headline, /^alive/);
+  });
+
   it('agrees with the chart after the worker that served the good calls has gone', async () => {
     const scene = await Scene.start();
     const worker = await scene.labWorker();
@@ -190,6 +214,46 @@ describe('the headline of failed HTTP requests', () => {
       const post = scene.gateway(scene.front);
       const headline = await scene.headlineAfter(() => post(name, { fails: 'INTERNAL' }));
       assert.equal(headline, 'failing: worker failing, 100 % of the calls of Lab failed: error INTERNAL');
+    });
+
+  it("counts a call once that fails in a route's function", async () => {
+    const scene = await Scene.start();
+    await scene.labWorker();
+    const post = scene.gateway(scene.front, { routes: { work: ({ request }) => scene.client.work(request) } });
+    const headline = await scene.headlineAfter(() => post('work', { fails: 'INTERNAL' }));
+    assert.equal(headline, 'failing: worker failing, 100 % of the calls of Lab failed: error INTERNAL');
+  });
+
+  for (const callsPool of [false, true])
+    it(`agrees with the chart for an own service that ${callsPool ? 'calls a pool' : 'makes no call'}`, async () => {
+      const scene = await Scene.start();
+      await scene.labWorker();
+      const forward = (task) => scene.client.work(task);
+      const post = scene.gateway(
+        callsPool ? lab.implement({ work: forward, feed: assert.fail, store: assert.fail }) : scene.service(),
+      );
+      const headline = await scene.headlineAfter(...times(9, () => post('work')), () =>
+        post('work', { fails: 'INTERNAL' }),
+      );
+      assert.match(headline, callsPool ? /, 10 % of the calls of Lab failed/ : /: 10 % of the HTTP requests failed/);
+      assert.equal(scene.overview.total.faultShare.toFixed(2), '0.10');
+    });
+
+  for (const [problem, chunkCount, status] of [
+    ['is too large', 50, 413],
+    ['stalls', 2, 408],
+  ])
+    it(`stays green for an upload that ${problem}`, async () => {
+      const scene = await Scene.start();
+      await scene.labWorker();
+      const post = scene.gateway(scene.front, { routes: { store: { maxFileBytes: 10_000 } } });
+      const start = (controller) => {
+        for (let left = chunkCount; left > 0; left--) controller.enqueue(new Uint8Array(1_000));
+      };
+      const headers = { 'content-type': 'application/octet-stream' };
+      const headline = await scene.headlineAfter(() => post('store', new ReadableStream({ start }), headers));
+      assert.equal(scene.results[0].value, status);
+      assert.match(headline, /^alive/);
     });
 
   it('is only amber for one bad token at a rare route, while other users are served', async () => {
