@@ -6,7 +6,7 @@ import { chatEvents } from '../../support/mock-model-server.ts';
 
 const EVENTS = chatEvents({}, 'a').join('');
 
-/** Starts a server that streams every response, and notes for each request whether its connection was used before. */
+/** Starts a server that streams every response, and notes whether each connection was used before. */
 async function start(t, kind) {
   const pool = new ModelPool(t, kind);
   await pool.gateway({ workers: { ejectWorkers: false } });
@@ -52,6 +52,13 @@ for (const kind of SERVER_KINDS)
       scene.reuses = [];
       await chat(scene);
       assert.deepEqual(scene.reuses, [false]);
+    });
+
+    it('of a chat is not passed on to a request for a path', async (t) => {
+      const scene = await start(t, kind);
+      await chatUntilReused(scene);
+      await (await scene.pool.post('/jobs', {})).text();
+      assert.equal(scene.reuses.at(-1), false);
     });
 
     it('is never kept after a stream on a path, whose requests may be unsafe to repeat', async (t) => {
