@@ -45,7 +45,9 @@ function toResponse(request: XMLHttpRequest): Response {
   return new Response(response?.size ? response : null, { status, headers });
 }
 
-/** The part of the browser's class that this file uses. The library is compiled without DOM types. */
+/**
+ * The part of the browser's class that this file uses. The library is compiled without DOM types.
+ */
 declare class XMLHttpRequest {
   readonly upload: { onprogress(event: { readonly loaded: number; readonly total: number }): void };
   readonly status: number;

@@ -42,7 +42,10 @@ export class JobStatuses {
     return statuses;
   }
 
-  /** False after a breaking change of the method. Such a job is still listed, so that it can be removed. */
+  /**
+   * False after a breaking change of the method. Such a job is still listed, so that it can be
+   * removed.
+   */
   async #canRead(fingerprint: string): Promise<boolean> {
     const check = this.#store.expectDefinition(fingerprint).then(() => true);
     return (await unless('FAILED_PRECONDITION', check)) ?? false;

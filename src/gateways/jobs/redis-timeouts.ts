@@ -1,6 +1,6 @@
-// Tells a Redis that is slow from one that is down. On an open connection, only silence is an outage.
-// A command that gave up while it waited behind large ones would still be sent, and its repetitions
-// would keep the link full for ever.
+// Tells a Redis that is slow from one that is down. On an open connection, only silence is an
+// outage. A command that gave up while it waited behind large ones would still be sent, and its
+// repetitions would keep the link full for ever.
 import type { Redis } from 'ioredis';
 
 /** Adjusts the timeouts of a connection that was opened with {@link INITIAL_TIMEOUTS}. */

@@ -18,7 +18,8 @@ export function faultCauseOf(error: RpcError): string | undefined {
   if (code === 'DEADLINE_EXCEEDED') return 'timed out';
   // No handler has judged the request, so the refusal is the cluster's fault, whatever its code.
   if (isFromNoHandler(error)) {
-    // A refusal that cannot pass is a fixed limit that the request exceeds, such as `maxMessageBytes`.
+    // A refusal that cannot pass is a fixed limit that the request exceeds, such as
+    // `maxMessageBytes`.
     if (code === 'RESOURCE_EXHAUSTED') return retryable ? 'full' : undefined;
     return code === 'UNAVAILABLE' ? 'no worker' : `refused with ${code}`;
   }
@@ -35,7 +36,9 @@ export function countError(outcomes: OutcomeCounter, error: RpcError): boolean {
   return cause !== undefined;
 }
 
-/** Whether {@link countError} has counted a fault, so that a gateway above must not count it again. */
+/**
+ * Whether {@link countError} has counted a fault, so that a gateway above must not count it again.
+ */
 export function isCountedFault(error: RpcError): boolean {
   return COUNTED_FAULTS.has(error);
 }

@@ -56,26 +56,31 @@ export class HttpMeter {
 
   /**
    * Like {@link begin} for a request that has a route, but counts only its outcome. Outcomes are
-   * always counted, because a gateway cannot know whether an operator looks at a node of its process.
+   * always counted, because a gateway cannot know whether an operator looks at a node of its
+   * process.
    */
   beginUntimed(): MeteredRequest {
     return new UntimedRequest(this.outcomes);
   }
 
   /**
-   * Returns the cause of a fault that no pool and no `Jobs` has counted, and undefined for any other
-   * error. Such a request has failed in a login, in a route's function, in the gateway's own service,
-   * or in a plain `Client`. Only a 5xx response or a recorded cause is a fault here, because a login
-   * or a route's function may enforce a rate limit with 429.
+   * Returns the cause of a fault that no pool and no `Jobs` has counted, and undefined for any
+   * other error. Such a request has failed in a login, in a route's function, in the gateway's own
+   * service, or in a plain `Client`. Only a 5xx response or a recorded cause is a fault here,
+   * because a login or a route's function may enforce a rate limit with 429.
    */
   ownFaultOf(error: RpcError, status: number): string | undefined {
     const recorded = recordedCauseOf(error);
     if (isCountedFault(error) || recorded === CALLERS_OWN || (status < 500 && recorded === undefined)) return undefined;
-    // A pool takes a cancel for the wish of its caller. Here that caller is the gateway, and not the user.
+    // A pool takes a cancel for the wish of its caller. Here that caller is the gateway, and not
+    // the user.
     return `${faultCauseOf(error) ?? `error ${error.code}`} at the gateway`;
   }
 
-  /** Whether a login or a route's function has failed only because of a call that a pool has counted. */
+  /**
+   * Whether a login or a route's function has failed only because of a call that a pool has
+   * counted.
+   */
   isFromCountedCall({ cause }: RpcError): boolean {
     return isCountedFault(cause as RpcError);
   }
