@@ -45,7 +45,7 @@ async function compile() {
   rmSync(dist, { recursive: true, force: true });
   mkdirSync(dist);
   const ownFiles = {
-    include: [`../${name}`, '../../src/base/util/buffer-methods.d.ts', '../../src/gateways/jobs/lua.d.ts'],
+    include: [`../${name}`, '../../src/base/util/buffer-methods.d.ts', '../../src/jobs/lua.d.ts'],
     exclude: [`../${name}/generate.ts`],
   };
   // `calls` takes all files of bench/tsconfig.json, which also checks the types of the benchmarks that run uncompiled.

@@ -12,6 +12,6 @@ export {
 } from './codegen/api/config-file.ts';
 export { type GenerateOptions, type GenerateResult, generate } from './codegen/api/generate.ts';
 export { type WatchOptions, watchDefinitions } from './codegen/api/watch.ts';
-export { type Diagnostic, type DiagnosticStyle, formatDiagnostic } from './codegen/diagnostic.ts';
 export type { ImportExtension } from './codegen/emit/file-writer.ts';
 export type { ServiceChange } from './codegen/evolution/compare-services.ts';
+export { type Diagnostic, type DiagnosticStyle, formatDiagnostic } from './codegen/sources/diagnostic.ts';

@@ -1,6 +1,6 @@
 import type { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
-import type { PhiOptions } from '../../src/cluster/failure-detector/phi.ts';
-import type { SwimStats } from '../../src/cluster/swim/swim.ts';
+import type { PhiOptions } from '../../src/gossip/failure-detector/phi.ts';
+import type { SwimStats } from '../../src/gossip/swim/swim.ts';
 import { Server } from '../../src/index.ts';
 import type { BenchIdentity } from '../shared/contender.ts';
 import type { Observations } from './observations.ts';

@@ -1,4 +1,4 @@
-import type { MembershipEvent } from '../../src/cluster/swim/effects.ts';
+import type { MembershipEvent } from '../../src/gossip/swim/effects.ts';
 import { sharedNow } from './shared-clock.ts';
 
 /** What the nodes of one process have told of a node that was taken away. */

@@ -1,4 +1,4 @@
-import type { SwimStats } from '../../src/cluster/swim/swim.ts';
+import type { SwimStats } from '../../src/gossip/swim/swim.ts';
 
 /** What the nodes of one process, or of all of them, have done since they were started. Only the difference between two moments means something. */
 export interface Totals {

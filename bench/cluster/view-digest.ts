@@ -1,4 +1,4 @@
-import type { NodeInfo } from '../../src/cluster/swim/node-info.ts';
+import type { NodeInfo } from '../../src/gossip/swim/node-info.ts';
 
 /**
  * What a node takes to be in the cluster, as a short text: equal for two nodes that see the same lives at the same addresses. Undefined while it suspects

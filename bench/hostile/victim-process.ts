@@ -3,9 +3,9 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { AnyMethod } from '../../src/codecs/layout/method.ts';
 import { HttpGateway } from '../../src/http.ts';
 import { type Interceptor, Server } from '../../src/index.ts';
-import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 import { answerCommands } from '../shared/answer-commands.ts';
 import { type VictimHandler, victimMethods, victimService } from './generated/victim/index.ts';
 

@@ -1,11 +1,11 @@
 import { systemRandom } from '../../src/base/system/system-clock.ts';
-import { KeyOwners } from '../../src/cluster/pool/key-owners.ts';
-import type { Affinity } from '../../src/cluster/pool/routing/affinity.ts';
-import type { NodeSource } from '../../src/cluster/pool/routing/node-source.ts';
-import type { StrategyName } from '../../src/cluster/pool/routing/strategies.ts';
-import type { CallToken } from '../../src/cluster/pool/routing/worker-loads.ts';
-import { WorkerRegistry } from '../../src/cluster/pool/worker-registry.ts';
-import type { NodeInfo } from '../../src/cluster/swim/node-info.ts';
+import type { NodeInfo } from '../../src/gossip/swim/node-info.ts';
+import type { Affinity } from '../../src/pool/routing/affinity.ts';
+import type { NodeSource } from '../../src/pool/routing/node-source.ts';
+import type { StrategyName } from '../../src/pool/routing/strategies.ts';
+import type { CallToken } from '../../src/pool/routing/worker-loads.ts';
+import { KeyOwners } from '../../src/pool/workers/key-owners.ts';
+import { WorkerRegistry } from '../../src/pool/workers/worker-registry.ts';
 
 const WORKERS = 1_000;
 const CALLS_IN_FLIGHT = 8_000;

@@ -1,6 +1,6 @@
+import type { StandardSchema } from '../../src/codecs/schemas/standard-schema.ts';
 import { type ClusterNode, joinCluster } from '../../src/node/join-cluster.ts';
-import { defineService } from '../../src/rpc/defined-service.ts';
-import type { StandardSchema } from '../../src/rpc/wire/standard-schema.ts';
+import { defineService } from '../../src/rpc/services/defined-service.ts';
 import { createDevelopmentCertificates } from '../../src/transports/certs/development-certificates.ts';
 
 const input: StandardSchema<{ room: string }> = {

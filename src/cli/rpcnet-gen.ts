@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 import { runGenerate } from './commands/generate.ts';
-import { wantsColor } from './screen.ts';
+import { wantsColor } from './terminal/screen.ts';
 
 process.exitCode = await runGenerate(process.argv.slice(2), {
   cwd: process.cwd(),

@@ -2,7 +2,7 @@ import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { RpcError } from '../base/errors/rpc-error.ts';
 import type { ClientAuth, ListenerIdentity, Pem } from '../base/interfaces/transport.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
+import type { ClusterOptions } from '../cluster/settings/options.ts';
 import { missingName, VIOLATED_CONSTRAINT, wrongPurpose } from '../transports/certificate-advice.ts';
 import { findChainEnd } from '../transports/certs/chain-end.ts';
 import { certificatesIn } from '../transports/certs/pem.ts';

@@ -1,6 +1,6 @@
 import type { ScheduledTask } from '../base/interfaces/environment.ts';
-import type { Runtime } from '../rpc/runtime.ts';
-import { LogThrottle } from '../rpc/throttled-log.ts';
+import type { Runtime } from '../rpc/runtime/runtime.ts';
+import { LogThrottle } from '../rpc/runtime/throttled-log.ts';
 import { type ChainEnd, expiryNoticeMs } from '../transports/certs/chain-end.ts';
 
 /**

@@ -11,7 +11,7 @@
 import { changedError, RpcError } from '../base/errors/rpc-error.ts';
 import { parseAddress } from '../base/util/address.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
+import type { ClusterOptions } from '../cluster/settings/options.ts';
 import type { AdminPort } from '../observability/monitoring/admin-port.ts';
 import { isClusterWorker } from '../transports/shared-port.ts';
 import type { Server } from './server.ts';

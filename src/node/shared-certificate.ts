@@ -1,6 +1,6 @@
 import type { Pem } from '../base/interfaces/transport.ts';
 import { isValidForNode } from '../base/util/node-names.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
+import type { ClusterOptions } from '../cluster/settings/options.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 
 /**

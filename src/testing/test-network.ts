@@ -7,7 +7,7 @@ import { DeadlineTimer } from '../base/util/deadlines.ts';
 import { Scheduler } from '../base/util/scheduler.ts';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
 import { ClientMeter } from '../rpc/meters/client-meter.ts';
-import type { Runtime } from '../rpc/runtime.ts';
+import type { Runtime } from '../rpc/runtime/runtime.ts';
 import { canonicalAddress, type MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { nextTick } from '../transports/next-tick.ts';

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Observations } from '../../bench/cluster/observations.ts';
 import { viewDigest } from '../../bench/cluster/view-digest.ts';
-import type { MembershipEvent } from '../../src/cluster/swim/effects.ts';
-import type { NodeInfo, NodeState } from '../../src/cluster/swim/node-info.ts';
+import type { MembershipEvent } from '../../src/gossip/swim/effects.ts';
+import type { NodeInfo, NodeState } from '../../src/gossip/swim/node-info.ts';
 
 describe('the digest of a view', () => {
   const three = [node('a'), node('b'), node('c')];

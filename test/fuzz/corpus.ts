@@ -1,5 +1,5 @@
+import type { AnyMethod } from '../../src/codecs/layout/method.ts';
 import { FrameDecoder } from '../../src/rpc/wire/frame-decoder.ts';
-import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 import { CallPair } from '../support/call-pair.ts';
 import type { FakeConnection } from '../support/fake-wire.ts';
 import { Dice } from './dice.ts';

@@ -1,9 +1,9 @@
 import type { RpcError } from '../../src/base/errors/rpc-error.ts';
+import { type AnyMethod, rawMethod } from '../../src/codecs/layout/method.ts';
 import type { CallSettings } from '../../src/rpc/engine/call-settings.ts';
 import { ClientCall } from '../../src/rpc/engine/client-calls.ts';
-import type { MethodRegistration } from '../../src/rpc/service.ts';
+import type { MethodRegistration } from '../../src/rpc/services/service.ts';
 import { type Metadata, NO_METADATA } from '../../src/rpc/wire/metadata.ts';
-import { type AnyMethod, rawMethod } from '../../src/rpc/wire/method.ts';
 import { computeMethods } from '../golden/codegen/generated/compute/codec.ts';
 import type { CallPair } from '../support/call-pair.ts';
 import { countBytes, sendBack } from '../support/stream-handlers.ts';

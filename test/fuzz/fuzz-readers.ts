@@ -1,12 +1,12 @@
 import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { ByteReader, MalformedBytesError } from '../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../src/base/util/byte-writer.ts';
+import type { Codec } from '../../src/codecs/layout/method.ts';
+import { requestCodec, type StandardSchema } from '../../src/codecs/schemas/standard-schema.ts';
 import { FrameDecoder } from '../../src/rpc/wire/frame-decoder.ts';
 import { readHello } from '../../src/rpc/wire/hello.ts';
 import { readMetadata } from '../../src/rpc/wire/metadata.ts';
-import type { Codec } from '../../src/rpc/wire/method.ts';
 import { readError, readRequestHead } from '../../src/rpc/wire/payloads.ts';
-import { requestCodec, type StandardSchema } from '../../src/rpc/wire/standard-schema.ts';
 import { computeErrorCodec, computeMethods } from '../golden/codegen/generated/compute/codec.ts';
 import { shapeStoreErrorCodec, shapeStoreMethods } from '../golden/codegen/generated/shape-store/codec.ts';
 import type { Conversation } from './corpus.ts';

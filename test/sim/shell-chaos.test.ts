@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Random, randomInteger } from '../../src/base/interfaces/environment.ts';
-import type { NodeInfo } from '../../src/cluster/swim/node-info.ts';
+import type { NodeInfo } from '../../src/gossip/swim/node-info.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { ShellWatch } from '../support/shell-watch.ts';
 import { TestCluster, type TestNode } from '../support/test-cluster.ts';

@@ -1,6 +1,6 @@
+import { rawMethod } from '../../src/codecs/layout/method.ts';
 import { Server } from '../../src/node/server.ts';
 import { Client } from '../../src/rpc/client/client.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { scenarioInput } from '../support/child-scenario.ts';
 import { type MemoryInUse, memoryInUse } from './memory.ts';
 import type { SlowProcessInput, SlowReaderResult } from './slow-reader.ts';

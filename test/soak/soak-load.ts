@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { RpcError } from '../../src/base/errors/rpc-error.ts';
-import type { Channel } from '../../src/rpc/channel.ts';
-import type { MethodRegistration } from '../../src/rpc/service.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../src/codecs/layout/method.ts';
+import type { Channel } from '../../src/rpc/calls/channel.ts';
+import type { MethodRegistration } from '../../src/rpc/services/service.ts';
 import type { Dice } from '../fuzz/dice.ts';
 
 const echo = rawMethod('Soak.echo');

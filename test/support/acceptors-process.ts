@@ -2,7 +2,7 @@
 // request, and prints the response, the number of listening descriptors and the log.
 import cluster from 'node:cluster';
 import { Drain } from '../../src/gateways/http/drain.ts';
-import { resolveRuntime } from '../../src/rpc/runtime.ts';
+import { resolveRuntime } from '../../src/rpc/runtime/runtime.ts';
 import { scenarioInput } from './child-scenario.ts';
 import { countDescriptors } from './listening-socket.ts';
 

@@ -1,17 +1,17 @@
 import type { RpcError } from '../../src/base/errors/rpc-error.ts';
 import type { CloseInfo } from '../../src/base/interfaces/transport.ts';
+import type { AnyMethod } from '../../src/codecs/layout/method.ts';
 import { Admission } from '../../src/rpc/engine/admission.ts';
 import type { CallLimit } from '../../src/rpc/engine/call-limit.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../src/rpc/engine/call-settings.ts';
 import { ClientCalls } from '../../src/rpc/engine/client-calls.ts';
 import { MethodTable } from '../../src/rpc/engine/method-table.ts';
 import { ServerCalls } from '../../src/rpc/engine/server-calls.ts';
+import { ThrottledLog } from '../../src/rpc/runtime/throttled-log.ts';
 import { HandlerCall } from '../../src/rpc/server/handler-call.ts';
-import type { MethodRegistration } from '../../src/rpc/service.ts';
-import { ThrottledLog } from '../../src/rpc/throttled-log.ts';
+import type { MethodRegistration } from '../../src/rpc/services/service.ts';
 import { FrameBuffer, FrameType } from '../../src/rpc/wire/frame.ts';
 import { type Hello, writeHello, writeMethod } from '../../src/rpc/wire/hello.ts';
-import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 import { FakeWire } from './fake-wire.ts';
 
 export interface CallPairOptions {

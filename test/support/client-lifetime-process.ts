@@ -1,6 +1,6 @@
+import { rawMethod } from '../../src/codecs/layout/method.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../src/rpc/client/client-options.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 import { processResources } from './process-resources.ts';
 

@@ -1,8 +1,8 @@
 import { createInterface } from 'node:readline';
-import type { ClusterOptions } from '../../src/cluster/options.ts';
-import type { MembershipEvent } from '../../src/cluster/swim/effects.ts';
-import type { NodeInfo } from '../../src/cluster/swim/node-info.ts';
-import type { SwimStats } from '../../src/cluster/swim/swim.ts';
+import type { ClusterOptions } from '../../src/cluster/settings/options.ts';
+import type { MembershipEvent } from '../../src/gossip/swim/effects.ts';
+import type { NodeInfo } from '../../src/gossip/swim/node-info.ts';
+import type { SwimStats } from '../../src/gossip/swim/swim.ts';
 import { Server } from '../../src/node/server.ts';
 import { scenarioInput } from './child-scenario.ts';
 

@@ -1,6 +1,6 @@
 import type { DatagramNetwork } from '../../src/base/interfaces/environment.ts';
 import { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
-import type { ClusterOptions } from '../../src/cluster/options.ts';
+import type { ClusterOptions } from '../../src/cluster/settings/options.ts';
 import { Server } from '../../src/node/server.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { createDevelopmentCertificates } from '../../src/transports/certs/development-certificates.ts';

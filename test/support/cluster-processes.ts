@@ -1,4 +1,4 @@
-import type { ClusterTuning } from '../../src/cluster/options.ts';
+import type { ClusterTuning } from '../../src/cluster/settings/options.ts';
 import { type ChildScenario, startScenario } from './child-scenario.ts';
 import { eventually, type Trust } from './cluster-nodes.ts';
 

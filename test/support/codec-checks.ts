@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { ByteReader, MalformedBytesError } from '../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../src/base/util/byte-writer.ts';
-import type { Codec } from '../../src/rpc/wire/method.ts';
+import type { Codec } from '../../src/codecs/layout/method.ts';
 
 export function encode(codec: Codec<unknown>, value: unknown): Buffer {
   const writer = new ByteWriter(16);

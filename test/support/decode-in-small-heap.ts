@@ -1,9 +1,9 @@
 // A program that decodes hostile messages of up to 4 MiB, and prints why each was refused. Its test gives it a heap of 256 MB.
 import { ByteReader } from '../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../src/base/util/byte-writer.ts';
-import type { Codec } from '../../src/rpc/wire/method.ts';
-import { requestCodec } from '../../src/rpc/wire/standard-schema.ts';
-import { closeStruct, openStruct } from '../../src/rpc/wire/values/containers.ts';
+import { closeStruct, openStruct } from '../../src/codecs/binary/containers.ts';
+import type { Codec } from '../../src/codecs/layout/method.ts';
+import { requestCodec } from '../../src/codecs/schemas/standard-schema.ts';
 import { encode } from './codec-checks.ts';
 import { codecsOf, NOWHERE, structModel } from './emit-model.ts';
 import { scalarModel } from './model-types.ts';

@@ -2,12 +2,12 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import type { SourceRange } from '../../src/codegen/diagnostic.ts';
+import type { AnyMethod, Codec } from '../../src/codecs/layout/method.ts';
 import { emitCodec } from '../../src/codegen/emit/emit-codec.ts';
 import { FileWriter } from '../../src/codegen/emit/file-writer.ts';
 import { ServiceNames } from '../../src/codegen/emit/names.ts';
-import type { Field, MethodModel, ServiceModel, Shape, ShapeBody, TypeModel } from '../../src/codegen/model.ts';
-import type { AnyMethod, Codec } from '../../src/rpc/wire/method.ts';
+import type { Field, MethodModel, ServiceModel, Shape, ShapeBody, TypeModel } from '../../src/codegen/model/model.ts';
+import type { SourceRange } from '../../src/codegen/sources/diagnostic.ts';
 
 /** A place in a source that nobody looks at. */
 export const NOWHERE: SourceRange = { file: { path: '/model.rpc.ts', text: '' }, start: 0, end: 0 };

@@ -4,7 +4,7 @@ import { Server } from '../../src/node/server.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../src/rpc/client/client-options.ts';
 import { ClientMeter } from '../../src/rpc/meters/client-meter.ts';
-import type { Runtime } from '../../src/rpc/runtime.ts';
+import type { Runtime } from '../../src/rpc/runtime/runtime.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { FakeConnection, FakeWire } from './fake-wire.ts';

@@ -1,6 +1,6 @@
 import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { Server } from '../../src/node/server.ts';
-import type { Runtime } from '../../src/rpc/runtime.ts';
+import type { Runtime } from '../../src/rpc/runtime/runtime.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';
 
 type Rule = (from: string, to: string) => boolean;

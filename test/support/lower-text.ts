@@ -1,9 +1,9 @@
-import { type Diagnostic, Diagnostics } from '../../src/codegen/diagnostic.ts';
-import { FileSet } from '../../src/codegen/file-set.ts';
 import { lowerServices } from '../../src/codegen/lower/lower-service.ts';
 import { TypeLowering } from '../../src/codegen/lower/lower-type.ts';
-import type { Field, MethodModel, ServiceModel, Shape, TypeModel } from '../../src/codegen/model.ts';
-import { AS_DEFINED, namedText } from '../../src/codegen/type-text.ts';
+import type { Field, MethodModel, ServiceModel, Shape, TypeModel } from '../../src/codegen/model/model.ts';
+import { AS_DEFINED, namedText } from '../../src/codegen/model/type-text.ts';
+import { type Diagnostic, Diagnostics } from '../../src/codegen/sources/diagnostic.ts';
+import { FileSet } from '../../src/codegen/sources/file-set.ts';
 
 /** Reads the services of `a.rpc.ts` from files that exist only here. */
 export function lowerText(files: Readonly<Record<string, string>>): {

@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import type { Scalar, TypeModel } from '../../src/codegen/model.ts';
+import type { Scalar, TypeModel } from '../../src/codegen/model/model.ts';
 import { fieldModel, shapeModel, structModel } from './emit-model.ts';
 
 /** Every scalar. */

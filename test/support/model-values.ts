@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import { type Field, type Limits, type Scalar, type TypeModel, unwrapAlias } from '../../src/codegen/model.ts';
+import { type Field, type Limits, type Scalar, type TypeModel, unwrapAlias } from '../../src/codegen/model/model.ts';
 
 /** Values of a type: what its codec takes, and gives back deeply equal. */
 export function valuesOf(type: TypeModel, limits: Limits = {}): fc.Arbitrary<unknown> {

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ClusterTuning } from '../../src/cluster/options.ts';
-import type { Profile } from '../../src/cluster/swim/settings.ts';
+import type { ClusterTuning } from '../../src/cluster/settings/options.ts';
+import type { Profile } from '../../src/gossip/swim/settings.ts';
 import { createDevelopmentAuthority } from '../../src/transports/certs/development-certificates.ts';
 import { type ChildScenario, startScenario } from './child-scenario.ts';
 import type { ClusterNodeInput, ClusterNodeReport, ClusterNodeRequest, ToldEvent } from './cluster-node-process.ts';

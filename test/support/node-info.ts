@@ -1,4 +1,4 @@
-import type { NodeInfo, NodeState, Tags } from '../../src/cluster/swim/node-info.ts';
+import type { NodeInfo, NodeState, Tags } from '../../src/gossip/swim/node-info.ts';
 
 /** A snapshot of a node in its first life. */
 export function nodeInfo(nodeId: string, state: NodeState, tags: Tags = {}): NodeInfo {

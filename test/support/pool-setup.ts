@@ -1,9 +1,9 @@
+import { rawMethod } from '../../src/codecs/layout/method.ts';
 import type { ClusterNode, JoinOptions } from '../../src/node/join-cluster.ts';
 import { joinCluster } from '../../src/node/join-cluster.ts';
-import type { CallContext } from '../../src/rpc/call-context.ts';
-import type { CallOptions } from '../../src/rpc/channel.ts';
-import type { ServiceRegistration } from '../../src/rpc/service.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
+import type { CallContext } from '../../src/rpc/calls/call-context.ts';
+import type { CallOptions } from '../../src/rpc/calls/channel.ts';
+import type { ServiceRegistration } from '../../src/rpc/services/service.ts';
 import { TestNetwork } from '../../src/testing/test-network.ts';
 
 /** Gateways and workers of the service `Model`, on virtual time. A call takes as many milliseconds as its request says. */

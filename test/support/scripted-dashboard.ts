@@ -3,7 +3,7 @@ import { headlineOf } from '../../src/observability/live-page/headline.js';
 import { stateText } from '../../src/observability/live-page/states.js';
 import { LiveOverview } from '../../src/observability/monitoring/live-overview.ts';
 import type { Overview } from '../../src/observability/monitoring/overview.ts';
-import { serviceOf } from '../../src/rpc/reflection.ts';
+import { serviceOf } from '../../src/rpc/services/reflection.ts';
 import { TestNetwork } from '../../src/testing.ts';
 
 /**

@@ -1,9 +1,9 @@
 import cluster from 'node:cluster';
 import { setTimeout as pause } from 'node:timers/promises';
 import { isMainThread, parentPort, threadId, Worker } from 'node:worker_threads';
+import { rawMethod } from '../../src/codecs/layout/method.ts';
 import { Server } from '../../src/node/server.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 
 /** What a test hands to this script. */

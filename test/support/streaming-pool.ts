@@ -1,9 +1,9 @@
-import { ClusterClient } from '../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../src/codecs/layout/method.ts';
 import { Server } from '../../src/node/server.ts';
-import type { StreamOptions } from '../../src/rpc/channel.ts';
+import { ClusterClient } from '../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../src/pool/workers/worker-registry.ts';
+import type { StreamOptions } from '../../src/rpc/calls/channel.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
-import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';
 
 interface Reading {

@@ -1,5 +1,5 @@
 import type { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
-import type { ClusterOptions } from '../../src/cluster/options.ts';
+import type { ClusterOptions } from '../../src/cluster/settings/options.ts';
 import { Server } from '../../src/node/server.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { TestNetwork } from '../../src/testing.ts';

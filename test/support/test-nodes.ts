@@ -1,9 +1,9 @@
 import { joinMethod } from '../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions } from '../../src/cluster/options.ts';
 import { NOTHING_TO_SHARE } from '../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../src/cluster/security/peer-guard.ts';
-import type { MemberRecord } from '../../src/cluster/swim/exchange.ts';
-import type { CallOptions } from '../../src/rpc/channel.ts';
+import type { ClusterOptions } from '../../src/cluster/settings/options.ts';
+import type { MemberRecord } from '../../src/gossip/swim/exchange.ts';
+import type { CallOptions } from '../../src/rpc/calls/channel.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';
 

@@ -1,6 +1,6 @@
 import { Server } from '../../src/node/server.ts';
 import { Client } from '../../src/rpc/client/client.ts';
-import type { MethodRegistration } from '../../src/rpc/service.ts';
+import type { MethodRegistration } from '../../src/rpc/services/service.ts';
 import { TestNetwork } from '../../src/testing.ts';
 
 export interface TestPair {

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import type { AnyMethod } from '../../src/codecs/layout/method.ts';
 import { compareServices } from '../../src/codegen/evolution/compare-services.ts';
 import { lockPathOf, readLock } from '../../src/codegen/evolution/lock-file.ts';
 import { generateFiles, loadServices } from '../../src/codegen/generate-files.ts';
-import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 
 /** The generated descriptors of one version of a service, and the lock file it left behind. */
 export interface Version {

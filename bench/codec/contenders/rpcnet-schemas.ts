@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { responseCodec } from '../../../src/rpc/wire/standard-schema.ts';
+import { responseCodec } from '../../../src/codecs/schemas/standard-schema.ts';
 import { rowSchema } from '../../shared/row-schema.ts';
 import { type CodecContender, forEachMessage } from '../codec-contender.ts';
 import type { MessageName } from '../messages.ts';

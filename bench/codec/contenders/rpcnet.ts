@@ -1,6 +1,6 @@
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { FrameBuffer } from '../../../src/rpc/wire/frame.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { type CodecContender, forEachMessage, identity, type MessageCodec } from '../codec-contender.ts';
 import { sampleMethods } from '../generated/sample/codec.ts';
 import type { MessageName } from '../messages.ts';

@@ -13,10 +13,10 @@ import {
 import type { DrillOptions } from '../../cluster/admin/drill.ts';
 import { tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
-import { isActive, type Tags } from '../../cluster/swim/node-info.ts';
-import { printable } from '../../codegen/diagnostic.ts';
-import type { MethodDescriptor } from '../../rpc/wire/method.ts';
-import { connectAsOperator, readTag } from '../operator.ts';
+import type { MethodDescriptor } from '../../codecs/layout/method.ts';
+import { printable } from '../../codegen/sources/diagnostic.ts';
+import { isActive, type Tags } from '../../gossip/swim/node-info.ts';
+import { connectAsOperator, readTag } from '../operator/operator.ts';
 import {
   askEach,
   type ClusterFlags,
@@ -24,9 +24,9 @@ import {
   type Operator,
   operatorCommand,
   readCount,
-} from '../operator-command.ts';
-import { ProblemFound } from '../run-command.ts';
-import { jsonText, lineText } from '../screen.ts';
+} from '../operator/operator-command.ts';
+import { ProblemFound } from '../terminal/run-command.ts';
+import { jsonText, lineText } from '../terminal/screen.ts';
 
 export function tagCommand(): Command {
   return operatorCommand(

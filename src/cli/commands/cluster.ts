@@ -2,15 +2,15 @@ import { Command } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { viewMethod, watchMethod } from '../../cluster/admin/admin-protocol.ts';
 import { eventText } from '../../cluster/admin/event-text.ts';
-import type { Tags } from '../../cluster/swim/node-info.ts';
-import type { CallOptions } from '../../rpc/channel.ts';
+import type { Tags } from '../../gossip/swim/node-info.ts';
+import type { CallOptions } from '../../rpc/calls/channel.ts';
 import type { Client } from '../../rpc/client/client.ts';
-import { type CheckedNode, countOf, nodeRows, problemsIn, summaryText } from '../cluster-text.ts';
-import { createDefinitionReader, definitionNotes, nodesWithSharedServices } from '../definition-check.ts';
-import { hasTags, readTag } from '../operator.ts';
-import { activeNodeIds, askEach, type ClusterFlags, operatorCommand, readCount } from '../operator-command.ts';
-import { ProblemFound } from '../run-command.ts';
-import { jsonText, lineText, paintForOutput, tableLines } from '../screen.ts';
+import { type CheckedNode, countOf, nodeRows, problemsIn, summaryText } from '../operator/cluster-text.ts';
+import { createDefinitionReader, definitionNotes, nodesWithSharedServices } from '../operator/definition-check.ts';
+import { hasTags, readTag } from '../operator/operator.ts';
+import { activeNodeIds, askEach, type ClusterFlags, operatorCommand, readCount } from '../operator/operator-command.ts';
+import { ProblemFound } from '../terminal/run-command.ts';
+import { jsonText, lineText, paintForOutput, tableLines } from '../terminal/screen.ts';
 import {
   drillCommand,
   expelCommand,

@@ -4,10 +4,16 @@ import type { Command } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { VERSION } from '../../base/util/version.ts';
 import { reportMethod, settingsMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
-import type { MethodDescriptor } from '../../rpc/wire/method.ts';
-import { problemsIn } from '../cluster-text.ts';
-import { activeNodeIds, askEach, type ClusterFlags, expectNodes, operatorCommand } from '../operator-command.ts';
-import { jsonText, lineText } from '../screen.ts';
+import type { MethodDescriptor } from '../../codecs/layout/method.ts';
+import { problemsIn } from '../operator/cluster-text.ts';
+import {
+  activeNodeIds,
+  askEach,
+  type ClusterFlags,
+  expectNodes,
+  operatorCommand,
+} from '../operator/operator-command.ts';
+import { jsonText, lineText } from '../terminal/screen.ts';
 import { cannotWrite } from './certs.ts';
 import { checkNode } from './cluster.ts';
 

@@ -11,8 +11,8 @@ import {
   type Operator,
   operatorCommand,
   readCount,
-} from '../operator-command.ts';
-import { jsonText, lineText, paintForOutput } from '../screen.ts';
+} from '../operator/operator-command.ts';
+import { jsonText, lineText, paintForOutput } from '../terminal/screen.ts';
 
 interface TapFlags extends ClusterFlags {
   readonly method?: string;

@@ -1,5 +1,5 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
-import type { Runtime } from '../../rpc/runtime.ts';
+import type { Runtime } from '../../rpc/runtime/runtime.ts';
 
 /**
  * The fault that a drill injects, and how long it lasts (`forMs`, at most 600,000 milliseconds).

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
+import type { NodeState } from '../../gossip/swim/node-info.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
-import { notServingIn } from '../server-tags.ts';
-import type { NodeState } from '../swim/node-info.ts';
+import { notServingIn } from '../settings/server-tags.ts';
 import { eventText, subjectOf } from './event-text.ts';
 import { modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
 

@@ -1,5 +1,5 @@
+import type { NodeState, Tags } from '../../gossip/swim/node-info.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
-import type { NodeState, Tags } from '../swim/node-info.ts';
 import { labelOf, modelServerOf, type TaggedNode } from './model-server-status.ts';
 
 /** A membership event, either from the local node or received as JSON from another node. */

@@ -1,5 +1,5 @@
-import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
-import { tagBytes } from '../swim/tags.ts';
+import { isActive, type NodeInfo, type Tags } from '../../gossip/swim/node-info.ts';
+import { tagBytes } from '../../gossip/swim/tags.ts';
 
 /**
  * Returns the nodes with as many of their tags and services as fit into a response to an operator.

@@ -1,11 +1,11 @@
+import type { NodeInfo, Tags } from '../../gossip/swim/node-info.ts';
+import type { SwimStats } from '../../gossip/swim/swim.ts';
 import type { CallMeter } from '../../rpc/meters/call-meter.ts';
-import type { Runtime } from '../../rpc/runtime.ts';
+import type { Runtime } from '../../rpc/runtime/runtime.ts';
 import type { SubscribeOptions } from '../events/event-hub.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
-import type { HostServer } from '../host-server.ts';
 import type { ClusterSecurity } from '../security/cluster-security.ts';
-import type { NodeInfo, Tags } from '../swim/node-info.ts';
-import type { SwimStats } from '../swim/swim.ts';
+import type { HostServer } from '../settings/host-server.ts';
 import type { DrillOptions } from './drill.ts';
 
 /**

@@ -1,6 +1,7 @@
 // The part of a node's report that describes its jobs, and those of its callers of `createPool`.
+
+import { jsonList, jsonProperty } from '../../codecs/binary/json.ts';
 import { JOB_QUEUE_FIELDS, type JobQueueStats, type JobStats } from '../../rpc/meters/job-stats.ts';
-import { jsonList, jsonProperty } from '../../rpc/wire/values/json.ts';
 import { expectAtMost, isReportableName, readNameField, readNumberField, readNumberFields } from './report-fields.ts';
 
 /** The jobs of one method. */

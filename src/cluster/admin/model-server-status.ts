@@ -3,8 +3,8 @@
  * these tags.
  */
 
-import { isServing, NOT_RESPONDING_TAG } from '../pool/routing/worker.ts';
-import type { Tags } from '../swim/node-info.ts';
+import type { Tags } from '../../gossip/swim/node-info.ts';
+import { isServing, NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
 import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG_PREFIX, PATH_TAG_PREFIX, SERVER_TAG } from './model-tags.ts';
 
 /** A model server as operators see it. */

@@ -1,7 +1,8 @@
 // Readers for the fields of the JSON in which a node or a caller reports its statistics.
+
+import { jsonProperty, jsonText } from '../../codecs/binary/json.ts';
 import { MAX_AVOIDED_METHODS } from '../../rpc/meters/outside-demand.ts';
 import { MAX_METHOD_NAME_BYTES } from '../../rpc/wire/frame.ts';
-import { jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
 
 export function readNumberFields<T extends string>(json: unknown, names: readonly T[]): Record<T, number> {
   return Object.fromEntries(names.map((name) => [name, readNumberField(json, name)])) as Record<T, number>;

@@ -3,10 +3,10 @@ import { expectInteger, expectNames, expectNumber, invalidArgument } from '../..
 import { explain } from '../../base/errors/explain.ts';
 import type { Clock, Logger, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { Queue } from '../../base/util/lists.ts';
-import type { Runtime } from '../../rpc/runtime.ts';
+import type { MembershipEvent } from '../../gossip/swim/effects.ts';
+import type { NodeInfo } from '../../gossip/swim/node-info.ts';
+import type { Runtime } from '../../rpc/runtime/runtime.ts';
 import { settleQuietly } from '../../rpc/streams/iteration.ts';
-import type { MembershipEvent } from '../swim/effects.ts';
-import type { NodeInfo } from '../swim/node-info.ts';
 import { type ClusterEvent, isAboutPresence, netEvents } from './net-events.ts';
 
 /** How a listener gets events. */

@@ -1,7 +1,7 @@
 import { findOrAdd } from '../../base/util/lists.ts';
-import type { MembershipEvent } from '../swim/effects.ts';
-import { isActive } from '../swim/node-info.ts';
-import { hasSameTags } from '../swim/tags.ts';
+import type { MembershipEvent } from '../../gossip/swim/effects.ts';
+import { isActive } from '../../gossip/swim/node-info.ts';
+import { hasSameTags } from '../../gossip/swim/tags.ts';
 
 /**
  * A membership event as subscribers get it. `version` counts the changes of this node's member

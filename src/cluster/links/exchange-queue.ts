@@ -1,7 +1,7 @@
 import type { Clock, Random, ScheduledTask } from '../../base/interfaces/environment.ts';
+import { shuffled } from '../../gossip/swim/member.ts';
+import { isActive, type NodeInfo } from '../../gossip/swim/node-info.ts';
 import { destinationKey, type NodeDestination } from '../../rpc/client/connection-pool.ts';
-import { shuffled } from '../swim/member.ts';
-import { isActive, type NodeInfo } from '../swim/node-info.ts';
 
 /** The dependencies and limits of an {@link ExchangeQueue}. */
 interface ExchangeQueueOptions {

@@ -1,7 +1,7 @@
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { keepRecent } from '../../base/util/lists.ts';
+import type { NodeInfo } from '../../gossip/swim/node-info.ts';
 import type { NodeDestination } from '../../rpc/client/connection-pool.ts';
-import type { NodeInfo } from '../swim/node-info.ts';
 
 /** The dependencies of {@link LostPeers}. */
 interface LostPeersOptions {

@@ -1,6 +1,6 @@
 // Readers for the fields that the messages of `rpcnet.pool.view` have in both directions.
 import { describe } from '../../base/errors/expect.ts';
-import { jsonProperty } from '../../rpc/wire/values/json.ts';
+import { jsonProperty } from '../../codecs/binary/json.ts';
 
 export function readNodeId(json: unknown): string {
   if (typeof json === 'string' && json.length <= MAX_NODE_ID_LENGTH && json.isWellFormed()) return json;

@@ -1,7 +1,7 @@
 import { findOrAdd } from '../../base/util/lists.ts';
-import type { NodeInfo } from '../swim/node-info.ts';
-import { hasSameServices, withServices } from '../swim/services.ts';
-import { hasSameTags } from '../swim/tags.ts';
+import type { NodeInfo } from '../../gossip/swim/node-info.ts';
+import { hasSameServices, withServices } from '../../gossip/swim/services.ts';
+import { hasSameTags } from '../../gossip/swim/tags.ts';
 import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 
 /**

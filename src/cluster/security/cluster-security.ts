@@ -3,12 +3,12 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
 import { ANY_NODE } from '../../base/util/node-names.ts';
 import { waitFor } from '../../base/util/wait.ts';
-import type { Runtime } from '../../rpc/runtime.ts';
-import type { NodeInfo } from '../swim/node-info.ts';
-import { expectNodeId } from '../swim/wire-fields.ts';
+import type { NodeInfo } from '../../gossip/swim/node-info.ts';
+import { expectNodeId } from '../../gossip/swim/wire-fields.ts';
+import type { Runtime } from '../../rpc/runtime/runtime.ts';
+import { compareKeyrings, type KeyPhase, type Keyring, PHASES, validKeys } from '../settings/keyring.ts';
 import { type Expulsion, isFollowed, MAX_EXPELLED, MAX_REASON_CHARACTERS } from './expulsions.ts';
 import type { CipherRefusal, GossipCipher } from './gossip-cipher.ts';
-import { compareKeyrings, type KeyPhase, type Keyring, PHASES, validKeys } from './keyring.ts';
 import type { KeysAndExpulsions } from './keys-and-expulsions.ts';
 import type { TrustStore } from './trust-store.ts';
 

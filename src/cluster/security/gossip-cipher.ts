@@ -1,7 +1,7 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
 import { keepRecent } from '../../base/util/lists.ts';
-import { MAX_DATAGRAM_BYTES } from '../swim/settings.ts';
-import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
+import { MAX_DATAGRAM_BYTES } from '../../gossip/swim/settings.ts';
+import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from '../settings/keyring.ts';
 
 /**
  * Why a datagram was not passed on to gossip. A `notice` is not an error, but a control message

@@ -6,7 +6,7 @@
 
 import { createHmac, timingSafeEqual } from 'node:crypto';
 import type { Peer } from '../../base/interfaces/transport.ts';
-import type { CallContext } from '../../rpc/call-context.ts';
+import type { CallContext } from '../../rpc/calls/call-context.ts';
 import { type Metadata, metadataText } from '../../rpc/wire/metadata.ts';
 
 /** Verifies that callers have a join token. */

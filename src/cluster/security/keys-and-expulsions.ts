@@ -1,6 +1,14 @@
 import { ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
-import { readNodeId } from '../swim/wire-fields.ts';
+import { readNodeId } from '../../gossip/swim/wire-fields.ts';
+import {
+  CLUSTER_ID_BYTES,
+  GOSSIP_KEY_BYTES,
+  type GossipKey,
+  gossipKey,
+  type Keyring,
+  PHASES,
+} from '../settings/keyring.ts';
 import {
   COVER_CHARACTERS,
   type Expulsion,
@@ -8,7 +16,6 @@ import {
   MAX_KEPT_EXPULSIONS,
   MAX_REASON_CHARACTERS,
 } from './expulsions.ts';
-import { CLUSTER_ID_BYTES, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring, PHASES } from './keyring.ts';
 
 /**
  * The gossip keys and the list of expelled nodes that one node sends to another. They travel only

@@ -1,16 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { ANY_NODE } from '../../base/util/node-names.ts';
-import { ExpulsionLimit } from './expulsion-limit.ts';
-import {
-  CertificateBook,
-  coverOf,
-  type Expulsion,
-  mergeExpulsion,
-  mergeExpulsions,
-  nextVersion,
-} from './expulsions.ts';
-import type { GossipCipher } from './gossip-cipher.ts';
 import {
   advance,
   beginRotation,
@@ -22,7 +12,17 @@ import {
   isSameKey,
   type Keyring,
   validKeys,
-} from './keyring.ts';
+} from '../settings/keyring.ts';
+import { ExpulsionLimit } from './expulsion-limit.ts';
+import {
+  CertificateBook,
+  coverOf,
+  type Expulsion,
+  mergeExpulsion,
+  mergeExpulsions,
+  nextVersion,
+} from './expulsions.ts';
+import type { GossipCipher } from './gossip-cipher.ts';
 import type { KeysAndExpulsions } from './keys-and-expulsions.ts';
 
 /** What changed in a {@link TrustStore}. */

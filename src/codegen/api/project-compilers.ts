@@ -6,9 +6,9 @@ import type * as NativeFs from 'typescript/fs';
 import type * as Native from 'typescript/sync';
 import type Classic from 'typescript-6';
 import { findOrAdd } from '../../base/util/lists.ts';
-import type { Compiler, Compilers } from '../computed/compiler.ts';
-import type { FileSetOptions } from '../file-set.ts';
 import type { TypeRefusal } from '../lower/refusals.ts';
+import type { Compiler, Compilers } from '../sources/compiler.ts';
+import type { FileSetOptions } from '../sources/file-set.ts';
 import { leadsInto } from './find-module.ts';
 import { nearestFile, parseConfig, tsconfigFor } from './tsconfig.ts';
 

@@ -1,6 +1,6 @@
 import { findOrAdd } from '../../base/util/lists.ts';
-import { docCommentBefore } from '../doc-comments.ts';
-import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
+import { type EnumModel, partsOf, type TypeModel } from '../model/model.ts';
+import { docCommentBefore } from '../sources/doc-comments.ts';
 import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from './source-summary.ts';
 import { type PropertyNode, presentPart, type TypeNode } from './type-graph.ts';
 

@@ -1,7 +1,7 @@
-import { type DefinitionFile, rangeOf } from '../definition-files.ts';
-import type { SourceRange } from '../diagnostic.ts';
 import type { TypeRefusal } from '../lower/refusals.ts';
-import { type Compiler, type CompilerError, type Compilers, findNode } from './compiler.ts';
+import { type Compiler, type CompilerError, type Compilers, findNode } from '../sources/compiler.ts';
+import { type DefinitionFile, rangeOf } from '../sources/definition-files.ts';
+import type { SourceRange } from '../sources/diagnostic.ts';
 import type { NameOccurrence, SourceSummary } from './source-summary.ts';
 
 /** A refusal together with the source range at which to report it. */

@@ -1,5 +1,5 @@
-import { type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
-import { literalText, propertyKey, quote } from '../type-text.ts';
+import { type ShapeBody, type TypeModel, unwrapAlias } from '../model/model.ts';
+import { literalText, propertyKey, quote } from '../model/type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 
 /**

@@ -1,11 +1,11 @@
-import type { ServiceModel, TypeExport } from '../model.ts';
-import { propertyKey, quote } from '../type-text.ts';
+import { hash64 } from '../evolution/fingerprints.ts';
+import type { ServiceModel, TypeExport } from '../model/model.ts';
+import { propertyKey, quote } from '../model/type-text.ts';
 import { emitClient } from './emit-client.ts';
 import { emitCodec } from './emit-codec.ts';
 import { emitErrors } from './emit-errors.ts';
 import { emitServer } from './emit-server.ts';
 import { FileWriter, type ImportOptions, toCommentText, withExtension, wrapItems } from './file-writer.ts';
-import { hash64 } from './fingerprints.ts';
 import { ServiceNames } from './names.ts';
 
 /** What to generate for each service, and where. */

@@ -1,5 +1,5 @@
-import { type BareType, effectiveLimits, type LimitedModel, type Limits, withoutLimits } from '../model.ts';
-import { SCALAR_TEXTS } from '../type-text.ts';
+import { type BareType, effectiveLimits, type LimitedModel, type Limits, withoutLimits } from '../model/model.ts';
+import { SCALAR_TEXTS } from '../model/type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 
 /**

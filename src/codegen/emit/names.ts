@@ -1,7 +1,7 @@
-import { TYPED_ARRAY_NAMES } from '../../rpc/wire/type-layout/typed-array-names.ts';
-import { claimName } from '../identifiers.ts';
-import { type AliasModel, isDescribedBody, type MethodModel, type ServiceModel, type Shape } from '../model.ts';
-import { reachableFrom, recursiveShapes } from '../reachable-shapes.ts';
+import { TYPED_ARRAY_NAMES } from '../../codecs/layout/typed-array-names.ts';
+import { claimName } from '../model/identifiers.ts';
+import { type AliasModel, isDescribedBody, type MethodModel, type ServiceModel, type Shape } from '../model/model.ts';
+import { reachableFrom, recursiveShapes } from '../model/reachable-shapes.ts';
 
 /** The identifiers and lists of types that all generated files of one service share. */
 export class ServiceNames {

@@ -1,4 +1,4 @@
-import type { LiteralValue } from '../model.ts';
+import type { LiteralValue } from '../model/model.ts';
 import type { JsonSchema } from './openapi-scalars.ts';
 
 /**

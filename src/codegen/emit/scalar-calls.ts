@@ -1,6 +1,6 @@
-import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
-import type { Scalar } from '../model.ts';
-import { quote } from '../type-text.ts';
+import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../../codecs/layout/typed-array-names.ts';
+import type { Scalar } from '../model/model.ts';
+import { quote } from '../model/type-text.ts';
 
 /**
  * How generated code handles a scalar: the library functions that write and read it, its

@@ -1,4 +1,4 @@
-import { isTypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
+import { isTypedArrayName } from '../../codecs/layout/typed-array-names.ts';
 import {
   codecFields,
   effectiveLimits,
@@ -13,8 +13,8 @@ import {
   type TypeModel,
   unwrapAlias,
   withoutLimits,
-} from '../model.ts';
-import { literalText, propertyAccess, propertyKey, quote, SCALAR_TEXTS } from '../type-text.ts';
+} from '../model/model.ts';
+import { literalText, propertyAccess, propertyKey, quote, SCALAR_TEXTS } from '../model/type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 import { limitChecks } from './limit-checks.ts';
 import { DESCRIBED_TYPES, LocalNames } from './names.ts';

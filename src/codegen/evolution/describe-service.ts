@@ -1,5 +1,5 @@
-import type { LayoutField, LayoutLiteral, LayoutType, LayoutVariant } from '../../rpc/wire/type-layout/layout.ts';
-import { claimName } from '../identifiers.ts';
+import type { LayoutField, LayoutLiteral, LayoutType, LayoutVariant } from '../../codecs/layout/layout.ts';
+import { claimName } from '../model/identifiers.ts';
 import {
   effectiveLimits,
   type Field,
@@ -12,8 +12,8 @@ import {
   unwrapAlias,
   wireFields,
   withoutLimits,
-} from '../model.ts';
-import { reachableFrom } from '../reachable-shapes.ts';
+} from '../model/model.ts';
+import { reachableFrom } from '../model/reachable-shapes.ts';
 import { describeEnums } from './enums.ts';
 import type { ServiceMethod, ServiceSchema } from './lock-file.ts';
 

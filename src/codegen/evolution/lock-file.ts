@@ -8,7 +8,7 @@ import {
   type MethodSchema,
   readLayoutField,
   readLayoutType,
-} from '../../rpc/wire/type-layout/layout.ts';
+} from '../../codecs/layout/layout.ts';
 import type { EnumSchema } from './enums.ts';
 
 /**

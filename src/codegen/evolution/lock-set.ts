@@ -1,7 +1,7 @@
-import { LayoutSyntaxError } from '../../rpc/wire/type-layout/layout.ts';
-import type { Diagnostics } from '../diagnostic.ts';
-import type { FileSetOptions } from '../file-set.ts';
-import type { ServiceModel } from '../model.ts';
+import { LayoutSyntaxError } from '../../codecs/layout/layout.ts';
+import type { ServiceModel } from '../model/model.ts';
+import type { Diagnostics } from '../sources/diagnostic.ts';
+import type { FileSetOptions } from '../sources/file-set.ts';
 import { applyLock, type LockedService } from './apply-lock.ts';
 import { compareEnums, namedEnums } from './enums.ts';
 import {

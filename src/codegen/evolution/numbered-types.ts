@@ -1,5 +1,5 @@
 import { findOrAdd } from '../../base/util/lists.ts';
-import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../rpc/wire/type-layout/layout.ts';
+import { type LayoutType, type LayoutTypes, layoutText, renameReferences } from '../../codecs/layout/layout.ts';
 
 /**
  * Replaces the names of objects and unions in layouts with numbers, in the order in which they are

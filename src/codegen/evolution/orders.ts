@@ -16,7 +16,7 @@ import {
   type LayoutType,
   layoutFieldText,
   layoutText,
-} from '../../rpc/wire/type-layout/layout.ts';
+} from '../../codecs/layout/layout.ts';
 import type { History, ServiceSchema } from './lock-file.ts';
 import { withoutReferences } from './reserved-field.ts';
 

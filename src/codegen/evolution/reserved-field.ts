@@ -1,6 +1,6 @@
-import { ANY_OBJECT, type LayoutField, type LayoutType } from '../../rpc/wire/type-layout/layout.ts';
-import type { SourceRange } from '../diagnostic.ts';
-import type { Field, Scalar, TypeModel } from '../model.ts';
+import { ANY_OBJECT, type LayoutField, type LayoutType } from '../../codecs/layout/layout.ts';
+import type { Field, Scalar, TypeModel } from '../model/model.ts';
+import type { SourceRange } from '../sources/diagnostic.ts';
 
 /**
  * Creates the placeholder that reserves the position of a removed optional field. It keeps the

@@ -10,7 +10,7 @@ import {
   unwrapAlias,
   type Variant,
   withoutLimits,
-} from '../model.ts';
+} from '../model/model.ts';
 import { shapeNames } from './describe-service.ts';
 import { ERROR_PLACE, type Orders, Place } from './orders.ts';
 

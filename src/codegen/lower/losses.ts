@@ -5,7 +5,6 @@
  * can leave the field out, however many types lie in between.
  */
 
-import type { Diagnostics } from '../diagnostic.ts';
 import {
   type Field,
   fieldsIn,
@@ -16,7 +15,8 @@ import {
   shapesIn,
   type TypeModel,
   typesIn,
-} from '../model.ts';
+} from '../model/model.ts';
+import type { Diagnostics } from '../sources/diagnostic.ts';
 
 /**
  * Reports the losses in the messages of a service. A lost constraint counts only in a request,

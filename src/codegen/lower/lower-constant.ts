@@ -1,6 +1,6 @@
 import type { Expression, ObjectExpression, TSEnumDeclaration, TSType } from 'oxc-parser';
-import { type Constant, namePath, type Spanned } from '../definition-files.ts';
-import type { LiteralValue } from '../model.ts';
+import type { LiteralValue } from '../model/model.ts';
+import { type Constant, namePath, type Spanned } from '../sources/definition-files.ts';
 
 /**
  * Builds synthetic type syntax for a constant, so that `typeof x` can be lowered like any written

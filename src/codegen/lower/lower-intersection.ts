@@ -1,5 +1,5 @@
 import type { TSIntersectionType } from 'oxc-parser';
-import { toPascalCase } from '../identifiers.ts';
+import { toPascalCase } from '../model/identifiers.ts';
 import {
   type Field,
   isScalar,
@@ -9,8 +9,8 @@ import {
   type TypeModel,
   unwrapAlias,
   withoutLimits,
-} from '../model.ts';
-import { SCALAR_TEXTS } from '../type-text.ts';
+} from '../model/model.ts';
+import { SCALAR_TEXTS } from '../model/type-text.ts';
 import { isPlaceholder, setField } from './losses.ts';
 import { bodyOfObjects, flattenMembers, membersOf, UNDEFINED_TYPE, unionOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';

@@ -1,4 +1,4 @@
-import { type Field, type RequestModel, type TypeModel, withoutLimits } from '../model.ts';
+import { type Field, type RequestModel, type TypeModel, withoutLimits } from '../model/model.ts';
 import type { ObjectType, Shapes } from './shapes.ts';
 
 /** The result of reading an `@ownerOf` tag: the path of the key in the request, or an error. */

@@ -1,9 +1,9 @@
-import { isTypedArrayName, TYPED_ARRAY_NAMES } from '../../rpc/wire/type-layout/typed-array-names.ts';
-import { rangeOf } from '../definition-files.ts';
-import type { DocTag } from '../doc-comments.ts';
-import { INTEGER_RANGES } from '../integer-ranges.ts';
-import { type Limits, type Shape, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
-import { SCALAR_TEXTS } from '../type-text.ts';
+import { isTypedArrayName, TYPED_ARRAY_NAMES } from '../../codecs/layout/typed-array-names.ts';
+import { INTEGER_RANGES } from '../model/integer-ranges.ts';
+import { type Limits, type Shape, type TypeModel, unwrapAlias, withoutLimits } from '../model/model.ts';
+import { SCALAR_TEXTS } from '../model/type-text.ts';
+import { rangeOf } from '../sources/definition-files.ts';
+import type { DocTag } from '../sources/doc-comments.ts';
 import { type Report, reporters, type Tags } from './doc-tags.ts';
 import { describedUnion } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';

@@ -1,5 +1,5 @@
 import type { TSIndexedAccessType, TSTypeOperator } from 'oxc-parser';
-import { type LiteralValue, type Shape, scalar, shapesIn, type TypeModel, withoutLimits } from '../model.ts';
+import { type LiteralValue, type Shape, scalar, shapesIn, type TypeModel, withoutLimits } from '../model/model.ts';
 import { membersOf, unionOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';
 import type { TypeRefusal } from './refusals.ts';

@@ -1,5 +1,5 @@
 import type { TSTemplateLiteralType } from 'oxc-parser';
-import { scalar, type TypeModel, withoutLimits } from '../model.ts';
+import { scalar, type TypeModel, withoutLimits } from '../model/model.ts';
 import { membersOf } from './lower-union.ts';
 import type { Lowering } from './lowering.ts';
 import { needsChecker } from './refusals.ts';

@@ -11,8 +11,8 @@ import {
   type TypeModel,
   unwrapAlias,
   withoutLimits,
-} from '../model.ts';
-import { SCALAR_TEXTS } from '../type-text.ts';
+} from '../model/model.ts';
+import { SCALAR_TEXTS } from '../model/type-text.ts';
 import type { Lowering } from './lowering.ts';
 import { REFUSED_SYNTAX, type TypeRefusal } from './refusals.ts';
 import { type ObjectType, objectBody } from './shapes.ts';

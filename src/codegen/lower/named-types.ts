@@ -1,9 +1,9 @@
 import type { TSType, TSTypeAliasDeclaration } from 'oxc-parser';
 import { findOrAdd } from '../../base/util/lists.ts';
-import { type Constant, type Declaration, rangeOf } from '../definition-files.ts';
-import { docCommentBefore } from '../doc-comments.ts';
-import { toPascalCase } from '../identifiers.ts';
-import { nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
+import { toPascalCase } from '../model/identifiers.ts';
+import { nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model/model.ts';
+import { type Constant, type Declaration, rangeOf } from '../sources/definition-files.ts';
+import { docCommentBefore } from '../sources/doc-comments.ts';
 import { checkStrayTags, checkTags } from './doc-tags.ts';
 import { typeOfConstant, typeOfEnum, typeOfEnumObject, UNEVALUATED_NODE_TYPE } from './lower-constant.ts';
 import { withLimits } from './lower-limits.ts';

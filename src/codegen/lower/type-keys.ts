@@ -1,5 +1,5 @@
 import { findOrAdd } from '../../base/util/lists.ts';
-import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
+import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model/model.ts';
 
 /**
  * Computes short keys that identify types by structure, and measures the depth and size of types.

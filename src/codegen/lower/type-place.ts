@@ -1,6 +1,6 @@
 import type { TSType } from 'oxc-parser';
-import type { Declaration, Scope, Spanned } from '../definition-files.ts';
-import type { TypeExpression, TypeModel } from '../model.ts';
+import type { TypeExpression, TypeModel } from '../model/model.ts';
+import type { Declaration, Scope, Spanned } from '../sources/definition-files.ts';
 
 /** The context in which a type is written, which lowering needs in addition to its syntax. */
 export interface TypePlace {

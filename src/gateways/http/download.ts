@@ -1,7 +1,7 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import { isBytes } from '../../base/util/built-ins.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
-import { isBytes } from '../../rpc/wire/values/built-ins.ts';
 import { FRAME_HEAD_BYTES } from '../browser/protocol.ts';
 import type { Events } from './event-stream.ts';
 

@@ -1,5 +1,5 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { ThrottledLog } from '../../rpc/throttled-log.ts';
+import type { ThrottledLog } from '../../rpc/runtime/throttled-log.ts';
 import { START_ID } from '../browser/protocol.ts';
 import type { JsonMethod } from './json-method.ts';
 

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
-import type { Runtime } from '../../rpc/runtime.ts';
+import type { Runtime } from '../../rpc/runtime/runtime.ts';
 
 /**
  * How long an idle connection stays open. Clients and load balancers must close it first, or the

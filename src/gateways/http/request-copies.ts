@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 import { textOf } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
-import { isRecord } from '../../rpc/wire/values/containers.ts';
+import { isRecord } from '../../codecs/binary/containers.ts';
 import { HttpError } from './http-error.ts';
 import type { Login } from './login.ts';
 

@@ -4,7 +4,7 @@
  */
 
 import { anyMethodOf } from '../../cluster/admin/admin-protocol.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
+import { serviceOf } from '../../rpc/services/reflection.ts';
 import {
   faultShareOf,
   groupBy,

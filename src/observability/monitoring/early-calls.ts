@@ -1,6 +1,6 @@
 import { anyMethodOf, type CallReport } from '../../cluster/admin/admin-protocol.ts';
 import { isModelRow, MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
+import { serviceOf } from '../../rpc/services/reflection.ts';
 import { groupBy, type OutgoingRate, sumOf } from './call-rates.ts';
 import { ownCallsIn } from './service-rates.ts';
 

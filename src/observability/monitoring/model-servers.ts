@@ -7,8 +7,8 @@
 import type { NodeStatus } from '../../cluster/admin/admin-protocol.ts';
 import { labelOf, serverAddressOf } from '../../cluster/admin/model-server-status.ts';
 import { MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
-import { isActive } from '../../cluster/swim/node-info.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
+import { isActive } from '../../gossip/swim/node-info.ts';
+import { serviceOf } from '../../rpc/services/reflection.ts';
 import { groupBy, type OutgoingRate, type ServedCalls, sumOf } from './call-rates.ts';
 
 /**

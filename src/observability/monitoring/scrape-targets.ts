@@ -2,7 +2,7 @@ import { formatAddress, type HostPort, isWildcard, parseAddress } from '../../ba
 import { waitFor } from '../../base/util/wait.ts';
 import type { NodeInspector } from '../../cluster/admin/admin-service.ts';
 import { SERVER_TAG } from '../../cluster/admin/model-tags.ts';
-import { isActive, type NodeInfo } from '../../cluster/swim/node-info.ts';
+import { isActive, type NodeInfo } from '../../gossip/swim/node-info.ts';
 import type { MonitoredServer } from './metrics.ts';
 import { roleOf } from './overview.ts';
 

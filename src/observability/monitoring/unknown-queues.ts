@@ -1,5 +1,5 @@
 import type { JobReport } from '../../cluster/admin/job-report.ts';
-import { serviceOf } from '../../rpc/reflection.ts';
+import { serviceOf } from '../../rpc/services/reflection.ts';
 import type { Overview } from './overview.ts';
 
 /**

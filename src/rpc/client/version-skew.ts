@@ -9,8 +9,8 @@ import { ByteReader } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { OWN_FILE_PATH } from '../../base/util/own-file.ts';
 import { waitFor } from '../../base/util/wait.ts';
-import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
-import type { AnyMethod, MethodLayout } from '../wire/method.ts';
+import { describeUnknownValue } from '../../codecs/json/unknown-value.ts';
+import type { AnyMethod, MethodLayout } from '../../codecs/layout/method.ts';
 import { malformedText } from '../wire/payloads.ts';
 
 /** A request that a worker has rejected, with everything that is needed to validate it locally. */

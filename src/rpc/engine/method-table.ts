@@ -1,4 +1,4 @@
-import type { AnyMethod } from '../wire/method.ts';
+import type { AnyMethod } from '../../codecs/layout/method.ts';
 import type { Served } from './admission.ts';
 import type { CallLimit } from './call-limit.ts';
 import type { IncomingCall, ServerCall } from './server-call.ts';

@@ -1,5 +1,5 @@
 import type { ServerCall } from '../engine/server-call.ts';
-import type { ThrottledLog } from '../throttled-log.ts';
+import type { ThrottledLog } from '../runtime/throttled-log.ts';
 
 /**
  * Watches a handler whose call has ended, and logs and counts the handler if it is still running

@@ -8,13 +8,13 @@ import { isDeepStrictEqual } from 'node:util';
 import { changedError, isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
 import { ByteReader } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
+import type { AnyMethod, Codec } from '../../codecs/layout/method.ts';
+import type { InterceptedCall, Interceptor } from '../calls/intercepted-call.ts';
+import { ReceivedUpload } from '../calls/upload.ts';
 import { responseError } from '../engine/server-call.ts';
-import type { InterceptedCall, Interceptor } from '../intercepted-call.ts';
 import type { HandlerCall } from '../server/handler-call.ts';
 import type { HandlerContext } from '../server/handler-context.ts';
 import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
-import { ReceivedUpload } from '../streams/upload.ts';
-import type { AnyMethod, Codec } from '../wire/method.ts';
 
 /**
  * Wraps `interceptors` so that they see the messages of `method` as values. An added outermost

@@ -7,7 +7,7 @@ import { isAbsolute, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { workerData } from 'node:worker_threads';
 import { describe } from '../../base/errors/expect.ts';
-import type { MethodRegistration, ServiceRegistration } from '../service.ts';
+import type { MethodRegistration, ServiceRegistration } from '../services/service.ts';
 import { ThreadCalls } from './thread-calls.ts';
 import {
   type ControlToThread,

@@ -5,7 +5,7 @@ import { systemClock, systemRandom } from '../../base/system/system-clock.ts';
 import { onAbort } from '../../base/util/abort.ts';
 import { type BackoffSettings, backoffMs, waitFor } from '../../base/util/wait.ts';
 import type { CallLimit } from '../engine/call-limit.ts';
-import type { MethodOwner } from '../service.ts';
+import type { MethodOwner } from '../services/service.ts';
 import { MIN_EXIT_WAIT_MS, ServiceThread, type ThreadRequest } from './service-thread.ts';
 import type { ServiceSource } from './thread-link.ts';
 

@@ -10,10 +10,10 @@ import { expectInteger, expectNames, invalidArgument } from '../../base/errors/e
 import { RpcError, textOf } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { VERSION } from '../../base/util/version.ts';
+import { type AnyMethod, bytesCodec, rawMethod } from '../../codecs/layout/method.ts';
 import type { HandlerCall } from '../server/handler-call.ts';
 import type { HandlerContext } from '../server/handler-context.ts';
-import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../service.ts';
-import { type AnyMethod, bytesCodec, rawMethod } from '../wire/method.ts';
+import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../services/service.ts';
 import { withDecodedMessages } from './decoded-messages.ts';
 import { findModule, findThreadMain } from './find-module.ts';
 import { ThreadPool, type ThreadPoolOptions } from './thread-pool.ts';

@@ -11,7 +11,7 @@ import { createPool, joinCluster } from '../../../src/cluster.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, loadIdentity, Server } from '../../../src/index.ts';
 import { expectNoNewProblem, findProblems } from '../../../src/node/certificate-problems.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime/runtime.ts';
 import { issue, withoutPublicPart } from '../../support/company-issuer.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ClusterTuning } from '../../../src/cluster/options.ts';
+import type { ClusterTuning } from '../../../src/cluster/settings/options.ts';
 import { type Marks, NamespaceCluster } from '../../support/namespace-cluster.ts';
 import { whyNoNamespaces } from '../../support/namespace-network.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';

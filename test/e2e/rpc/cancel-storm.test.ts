@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { Dice } from '../../fuzz/dice.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { createTrust, eventually } from '../../support/cluster-nodes.ts';

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { LogFields } from '../../../src/base/interfaces/environment.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { Client, type Interceptor, type RpcError, Server, type ThreadedOptions, threaded } from '../../../src/index.ts';
-import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
+import type { CallOptions, Channel } from '../../../src/rpc/calls/channel.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import { BATCH, ECHO, JOIN, RUN, STREAM, sickService } from '../../support/threaded/sick-service.ts';

@@ -5,7 +5,7 @@ import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { systemClock } from '../../../src/base/system/system-clock.ts';
 import { writeCertificates } from '../../../src/cli/commands/certs.ts';
-import { withFlagNames } from '../../../src/cli/flag-names.ts';
+import { withFlagNames } from '../../../src/cli/terminal/flag-names.ts';
 import { type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it, mock } from 'node:test';
 import { certsCommand } from '../../../src/cli/commands/certs.ts';
-import { readIdentity } from '../../../src/cli/connect.ts';
+import { readIdentity } from '../../../src/cli/operator/connect.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { createDevelopmentAuthority, loadIdentity } from '../../../src/index.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';

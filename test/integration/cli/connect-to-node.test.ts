@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { FailoverSource } from '../../../src/cli/commands/ui.ts';
-import { connectAsOperator, connectToNode } from '../../../src/cli/operator.ts';
+import { connectAsOperator, connectToNode } from '../../../src/cli/operator/operator.ts';
 import { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { syncMethod, type WithKeys } from '../../../src/cluster/links/internal-calls.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
-import type { SyncRequest } from '../../../src/cluster/swim/exchange.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { SyncRequest } from '../../../src/gossip/swim/exchange.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { ClusterNodes, eventually, type TestNode } from '../../support/cluster-nodes.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 

@@ -10,7 +10,7 @@ import { createConsoleLogger } from '../../../src/base/system/console-logger.ts'
 import { writeCertificates } from '../../../src/cli/commands/certs.ts';
 import { createPool, type Pool } from '../../../src/node/create-pool.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime/runtime.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 import { REPOSITORY } from '../../unit/docs/markdown.ts';
 

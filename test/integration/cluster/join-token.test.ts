@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { connectAsOperator, operatorOptions } from '../../../src/cli/operator.ts';
+import { connectAsOperator, operatorOptions } from '../../../src/cli/operator/operator.ts';
 import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { Server } from '../../../src/node/server.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { HandlerContext } from '../../../src/rpc/server/handler-context.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
-import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
+import type { MembershipEvent } from '../../../src/gossip/swim/effects.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { ClusterNodes, createTrust, eventually, type Trust } from '../../support/cluster-nodes.ts';
 

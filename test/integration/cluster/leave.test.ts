@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { ClusterNodes, createTrust, eventually, type TestNode } from '../../support/cluster-nodes.ts';
 
 /** Two dozen nodes with gossip over real UDP, two of them workers under load; TLS, so that they do not cost a thread each. */

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { AnyMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import type { AnyMethod } from '../../../src/rpc/wire/method.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
 import { available } from '../../support/transport-by-name.ts';

@@ -16,7 +16,7 @@ import { Drain } from '../../../src/gateways/http/drain.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { startGateway } from '../../../src/models.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime/runtime.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import { countDescriptors, findListeningSocket } from '../../support/listening-socket.ts';
 import { HAS_QUIC } from '../../support/transport-by-name.ts';

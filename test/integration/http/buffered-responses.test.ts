@@ -7,7 +7,7 @@ import { z } from 'zod';
 import { createConsoleLogger } from '../../../src/base/system/console-logger.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
-import { resolveRuntime } from '../../../src/rpc/runtime.ts';
+import { resolveRuntime } from '../../../src/rpc/runtime/runtime.ts';
 
 it('above its limit, a gateway cuts off only responses that have stalled for a minute', {
   timeout: 60_000,

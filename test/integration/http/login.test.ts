@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, createDevelopmentCertificates, defineService, Server, stream, threaded } from '../../../src/index.ts';
-import { withJobId } from '../../../src/rpc/identity.ts';
+import { withJobId } from '../../../src/rpc/calls/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { callers } from '../../support/threaded/who-calls.ts';
 

@@ -4,7 +4,7 @@ import { SpanKind, trace } from '@opentelemetry/api';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { Client, RpcError, rawMethod, Server } from '../../../src/index.ts';
 import { traceRpcNet } from '../../../src/opentelemetry.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { createDevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import { recordSpans, spanTree } from '../../support/recorded-spans.ts';
 import { available } from '../../support/transport-by-name.ts';

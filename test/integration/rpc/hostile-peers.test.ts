@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import type { CloseInfo, Connection, Lane } from '../../../src/base/interfaces/transport.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { FrameFlag, FrameType } from '../../../src/rpc/wire/frame.ts';
 import { ALPN } from '../../../src/rpc/wire/hello.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { Dice } from '../../fuzz/dice.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { creditFrame, frameOf, helloFrame, requestFrame } from '../../support/call-pair.ts';

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { inspect } from 'node:util';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 

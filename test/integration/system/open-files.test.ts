@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 describe('the open files of a process', { skip: process.platform !== 'linux' && 'needs /proc' }, () => {
   it('are counted against the real limit, also when none is left', async () => {
     const script = `import { openSync } from 'node:fs';
-      import { resolveRuntime } from './src/rpc/runtime.ts';
+      import { resolveRuntime } from './src/rpc/runtime/runtime.ts';
       const { readOpenFiles } = resolveRuntime({});
       const { stdout } = process;
       const before = readOpenFiles();

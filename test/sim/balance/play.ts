@@ -1,9 +1,9 @@
 import { randomInteger } from '../../../src/base/interfaces/environment.ts';
 import type { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import type { StrategyName } from '../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import type { StrategyName } from '../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing/test-network.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { Dice } from '../../fuzz/dice.ts';
 import { FuzzCall, startCall } from '../../fuzz/fuzz-calls.ts';
 import { CallPair } from '../../support/call-pair.ts';

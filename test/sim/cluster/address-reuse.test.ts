@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { securityMethod } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { createKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { ClusterOptions } from '../../../src/cluster/settings/options.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { Client, Server } from '../../../src/index.ts';
 import { CLUSTER_NAME } from '../../../src/rpc/client/client-options.ts';

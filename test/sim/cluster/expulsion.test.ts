@@ -8,9 +8,9 @@ import {
   type WithKeys,
 } from '../../../src/cluster/links/internal-calls.ts';
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import type { JoinRequest } from '../../../src/cluster/swim/exchange.ts';
+import { createKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { JoinRequest } from '../../../src/gossip/swim/exchange.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
+import type { ClusterOptions } from '../../../src/cluster/settings/options.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, startNodes } from '../../support/test-nodes.ts';
 

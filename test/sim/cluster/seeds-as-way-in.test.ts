@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { shuffled } from '../../../src/cluster/swim/member.ts';
+import { shuffled } from '../../../src/gossip/swim/member.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { SeedNetwork } from '../../support/seed-network.ts';
 

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { ExpulsionLimit } from '../../../src/cluster/security/expulsion-limit.ts';
 import type { Expulsion } from '../../../src/cluster/security/expulsions.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
+import { createKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { ClusterOptions } from '../../../src/cluster/settings/options.ts';
 import { Server } from '../../../src/node/server.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, keyIdsAt, strangerAs, strangerRecord } from '../../support/test-nodes.ts';

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { AnyMethod } from '../../../src/codecs/layout/method.ts';
 import { changeText, compareServices } from '../../../src/codegen/evolution/compare-services.ts';
 import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import type { AnyMethod } from '../../../src/rpc/wire/method.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { BREAKING_CASES } from '../../support/breaking-cases.ts';
 import { COMPATIBLE_CASES } from '../../support/compatible-cases.ts';
 import type { EvolutionCase, Talk } from '../../support/evolution-case.ts';

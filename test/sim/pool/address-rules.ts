@@ -1,7 +1,7 @@
 // The rules for where a call may go: only to its service, and to its owner, its node, or every worker.
 
-import { Attempt } from '../../../src/cluster/pool/attempt.ts';
 import type { Interceptor } from '../../../src/index.ts';
+import { Attempt } from '../../../src/pool/attempts/attempt.ts';
 import type { Call, History, Process, Run } from './history.ts';
 import { KEYS, SERVICES, serviceOf } from './plan.ts';
 import { currentView, ownerIn, viewsBetween, workersWith } from './views.ts';

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { Deferred, waitFor } from '../../../src/base/util/wait.ts';
+import { type AnyMethod, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, HealthClient, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
-import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { waitFor } from '../../../src/base/util/wait.ts';
+import { type AnyMethod, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, Server } from '../../../src/index.ts';
-import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const CALL = rawMethod('T.call');

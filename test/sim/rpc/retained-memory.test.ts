@@ -3,9 +3,9 @@ import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import type { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
+import { readBytes, writeBytes } from '../../../src/codecs/binary/scalars.ts';
+import { type AnyMethod, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, type ClientOptions, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
-import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
-import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { isCollected } from '../../support/collect-garbage.ts';
 

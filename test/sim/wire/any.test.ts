@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
-import { requestCodec, type StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
-import { readAny, writeAny } from '../../../src/rpc/wire/values/any.ts';
+import { readAny, writeAny } from '../../../src/codecs/binary/any.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
+import { requestCodec, type StandardSchema } from '../../../src/codecs/schemas/standard-schema.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { collidingNumbers } from '../../support/colliding-keys.ts';
 

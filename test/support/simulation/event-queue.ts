@@ -138,7 +138,7 @@ export interface WaitingInput {
  * after a stall.
  *
  * One iteration of the event loop runs the due timers, reads at most {@link READ_AT_ONCE} datagrams
- * and all data from connections, and then runs the immediates. `cluster/swim-driver.ts` passes
+ * and all data from connections, and then runs the immediates. `cluster/links/swim-driver.ts` passes
  * timers to the engine in an immediate, so the engine sees them after that first batch of input.
  */
 export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPlace): readonly WaitingInput[] {
@@ -157,7 +157,7 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
 
 /**
  * Returns the duration that a real node would measure for a stall. A real node measures how overdue
- * its earliest timer is (`cluster/swim-driver.ts`), so it misses the part of the stall before that
+ * its earliest timer is (`cluster/links/swim-driver.ts`), so it misses the part of the stall before that
  * timer was due. `overdueMs` is that delay. Returns 0 if the timer is only slightly late.
  */
 export function noticedStallMs(overdueMs: number): number {

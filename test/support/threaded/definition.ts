@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import type { DefinedService, StreamSchema } from '../../../src/rpc/defined-service.ts';
-import { defineService, stream } from '../../../src/rpc/defined-service.ts';
-import type { StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
+import type { StandardSchema } from '../../../src/codecs/schemas/standard-schema.ts';
+import type { DefinedService, StreamSchema } from '../../../src/rpc/services/defined-service.ts';
+import { defineService, stream } from '../../../src/rpc/services/defined-service.ts';
 
 type Method<TInput, TOutput> = { input: TInput; output: TOutput };
 type Text = StandardSchema<string>;

@@ -1,9 +1,9 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { threadId } from 'node:worker_threads';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { batched } from '../../../src/rpc/server/batched.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 import { CELL, model } from './definition.ts';
 
 export default function load(cells: Int32Array): ServiceRegistration {

@@ -1,8 +1,13 @@
 import { z } from 'zod';
 import { callOutcome, RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { type DefinedService, defineService, type StreamSchema, stream } from '../../../src/rpc/defined-service.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import type { StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
+import type { StandardSchema } from '../../../src/codecs/schemas/standard-schema.ts';
+import {
+  type DefinedService,
+  defineService,
+  type StreamSchema,
+  stream,
+} from '../../../src/rpc/services/defined-service.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 
 type Text = StandardSchema<string>;
 type Methods = {

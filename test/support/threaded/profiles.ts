@@ -1,7 +1,7 @@
 import { type } from 'arktype';
-import { type DefinedService, defineService } from '../../../src/rpc/defined-service.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import type { StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
+import type { StandardSchema } from '../../../src/codecs/schemas/standard-schema.ts';
+import { type DefinedService, defineService } from '../../../src/rpc/services/defined-service.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 
 type Methods = { keysOf: { input: StandardSchema<{ name: string }>; output: StandardSchema<string[]> } };
 

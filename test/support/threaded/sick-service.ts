@@ -1,9 +1,9 @@
 /** A service whose calls crash or hang their thread on request. Each handler first writes its request into the file `book`. */
 import { appendFileSync, existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { type AnyMethod, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { batched } from '../../../src/rpc/server/batched.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 
 export const RUN: AnyMethod = rawMethod('Sick.run');
 export const BATCH: AnyMethod = rawMethod('Sick.batch');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { BenchResult, readLimits, statisticsLines } from '../../../src/cli/bench-result.ts';
+import { BenchResult, readLimits, statisticsLines } from '../../../src/cli/calls/bench-result.ts';
 
 describe('the statistics of a benchmark', () => {
   const result = new BenchResult();

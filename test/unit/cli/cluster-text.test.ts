@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type CheckedNode, nodeRows, problemsIn, summaryText } from '../../../src/cli/cluster-text.ts';
 import { clusterCommand } from '../../../src/cli/commands/cluster.ts';
-import { tableLines } from '../../../src/cli/screen.ts';
+import { type CheckedNode, nodeRows, problemsIn, summaryText } from '../../../src/cli/operator/cluster-text.ts';
+import { tableLines } from '../../../src/cli/terminal/screen.ts';
 import type { ClusterStatus, NodeStatus } from '../../../src/cluster/admin/admin-protocol.ts';
 import type { SecurityStatus } from '../../../src/cluster/security/cluster-security.ts';
 

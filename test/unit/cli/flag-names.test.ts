@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { withFlagNames } from '../../../src/cli/flag-names.ts';
+import { withFlagNames } from '../../../src/cli/terminal/flag-names.ts';
 
 describe('a message of a command', () => {
   for (const [message, expected] of [

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { methodText, signatureText } from '../../../src/cli/layout-text.ts';
-import type { MethodKind, MethodLayout } from '../../../src/rpc/wire/method.ts';
+import { methodText, signatureText } from '../../../src/cli/calls/layout-text.ts';
+import type { MethodKind, MethodLayout } from '../../../src/codecs/layout/method.ts';
 
 describe('a method as text', () => {
   const signature = (layout: Partial<MethodLayout> | undefined, kind: MethodKind = 'unary'): string =>

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { type RequestSources, readRequest } from '../../../src/cli/read-request.ts';
-import type { MethodLayout } from '../../../src/rpc/wire/method.ts';
+import { type RequestSources, readRequest } from '../../../src/cli/calls/read-request.ts';
+import type { MethodLayout } from '../../../src/codecs/layout/method.ts';
 
 const layout: MethodLayout = {
   request:

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Command } from 'commander';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { runCommand } from '../../../src/cli/run-command.ts';
+import { runCommand } from '../../../src/cli/terminal/run-command.ts';
 
 describe('a command that fails', () => {
   it('prints the words of a server without what could steer the terminal', async () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { wantsColor } from '../../../src/cli/screen.ts';
+import { wantsColor } from '../../../src/cli/terminal/screen.ts';
 
 for (const [fact, isTTY, env, expected] of [
   ['a terminal gets colours', true, {}, true],

@@ -18,7 +18,7 @@ import {
   watchMethod,
 } from '../../../src/cluster/admin/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { joinMethod, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
-import { configuredKeyring, createKeyring, gossipKey, hashedKeyring } from '../../../src/cluster/security/keyring.ts';
 import { type KeysAndExpulsions, NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
+import { configuredKeyring, createKeyring, gossipKey, hashedKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { ClusterOptions } from '../../../src/cluster/settings/options.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { LogThrottle } from '../../../src/rpc/throttled-log.ts';
+import { LogThrottle } from '../../../src/rpc/runtime/throttled-log.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt, at, callerNamed, joinAs, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Clock } from '../../../src/base/interfaces/environment.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
-import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/links/concurrency-limiter.ts';
+import { busyPauseMs, ConcurrencyLimiter } from '../../../src/rpc/runtime/concurrency-limiter.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 describe('a concurrency limiter', () => {

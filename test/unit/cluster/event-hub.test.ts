@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { EventHub } from '../../../src/cluster/events/event-hub.ts';
 import type { ClusterEvent } from '../../../src/cluster/events/net-events.ts';
-import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import type { MembershipEvent } from '../../../src/gossip/swim/effects.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { nodeInfo } from '../../support/node-info.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { ClusterEvent } from '../../../src/cluster/events/net-events.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('the events of a cluster', () => {

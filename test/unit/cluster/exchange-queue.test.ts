@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import type { Random } from '../../../src/base/interfaces/environment.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { ExchangeQueue } from '../../../src/cluster/links/exchange-queue.ts';
-import type { NodeInfo, NodeState } from '../../../src/cluster/swim/node-info.ts';
+import type { NodeInfo, NodeState } from '../../../src/gossip/swim/node-info.ts';
 import type { Destination } from '../../../src/rpc/client/connection-pool.ts';
 import { FakeClock, seededRandom } from '../../../src/testing/fake-clock.ts';
 

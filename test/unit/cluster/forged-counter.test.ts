@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { createCipheriv, hkdfSync } from 'node:crypto';
 import { describe, it } from 'node:test';
+import { SwimDriver } from '../../../src/cluster/links/swim-driver.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
-import { gossipKey } from '../../../src/cluster/security/keyring.ts';
-import { SwimDriver } from '../../../src/cluster/swim-driver.ts';
+import { gossipKey } from '../../../src/cluster/settings/keyring.ts';
 import { startNodes } from '../../support/test-nodes.ts';
 
 describe('a forged datagram with a high counter', () => {

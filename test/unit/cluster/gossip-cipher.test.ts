@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { GossipCipher, OVERHEAD_BYTES, ReplayWindow } from '../../../src/cluster/security/gossip-cipher.ts';
-import { createGossipKey, type GossipKey, gossipKey } from '../../../src/cluster/security/keyring.ts';
+import { createGossipKey, type GossipKey, gossipKey } from '../../../src/cluster/settings/keyring.ts';
 
 describe('gossip datagrams', () => {
   it('can be decrypted with the key, and cost 34 bytes', () => {

@@ -3,8 +3,8 @@ import { describe, it } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { configuredKeyring, createGossipKey, type GossipKey } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { configuredKeyring, createGossipKey, type GossipKey } from '../../../src/cluster/settings/keyring.ts';
 
 describe('a gossip key on its way to another node', () => {
   it('arrives as it was', () => {

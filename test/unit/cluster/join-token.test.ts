@@ -8,11 +8,11 @@ import {
   securityMethod,
   syncMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterOptions, ClusterPeer } from '../../../src/cluster/options.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
+import type { ClusterOptions, ClusterPeer } from '../../../src/cluster/settings/options.ts';
 import { Server } from '../../../src/node/server.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import type { Metadata } from '../../../src/rpc/wire/metadata.ts';

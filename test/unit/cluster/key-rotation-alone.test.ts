@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ClusterSecurity } from '../../../src/cluster/security/cluster-security.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
-import { advance, compareKeyrings, createGossipKey, type Keyring } from '../../../src/cluster/security/keyring.ts';
 import type { KeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { advance, compareKeyrings, createGossipKey, type Keyring } from '../../../src/cluster/settings/keyring.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import type { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

@@ -4,6 +4,11 @@ import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import {
+  NOTHING_TO_SHARE,
+  readKeysAndExpulsions,
+  writeKeysAndExpulsions,
+} from '../../../src/cluster/security/keys-and-expulsions.ts';
+import {
   advance,
   beginRotation,
   canTalk,
@@ -15,12 +20,7 @@ import {
   type Keyring,
   PHASES,
   validKeys,
-} from '../../../src/cluster/security/keyring.ts';
-import {
-  NOTHING_TO_SHARE,
-  readKeysAndExpulsions,
-  writeKeysAndExpulsions,
-} from '../../../src/cluster/security/keys-and-expulsions.ts';
+} from '../../../src/cluster/settings/keyring.ts';
 
 const key = fc.integer({ min: 0, max: 3 }).map((byte) => gossipKey(new Uint8Array(32).fill(byte)));
 const state: fc.Arbitrary<Keyring> = fc

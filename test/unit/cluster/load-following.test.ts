@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { LoadFollowing } from '../../../src/cluster/load-following.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { LoadFollowing } from '../../../src/cluster/member/load-following.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 /** Probes and heartbeats that bring no load in the time of a test, as between two nodes of a large cluster. */

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { syncMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { LostPeers } from '../../../src/cluster/links/lost-peers.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import type { MemberRecord } from '../../../src/cluster/swim/exchange.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { createKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { MemberRecord } from '../../../src/gossip/swim/exchange.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { aliveAt, at, callerKnowing, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
 

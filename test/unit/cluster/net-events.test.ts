@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { type ClusterEvent, netEvents } from '../../../src/cluster/events/net-events.ts';
-import type { NodeInfo, NodeState } from '../../../src/cluster/swim/node-info.ts';
+import type { NodeInfo, NodeState } from '../../../src/gossip/swim/node-info.ts';
 import { nodeInfo } from '../../support/node-info.ts';
 
 /** What an engine may tell of one node, step by step; `known` is how the subscriber knew it before. */

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import type { MemberRecord } from '../../../src/cluster/swim/exchange.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import type { MemberRecord } from '../../../src/gossip/swim/exchange.ts';
 import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

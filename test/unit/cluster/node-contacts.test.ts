@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { NodeContacts } from '../../../src/cluster/node-parts.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import { NodeContacts } from '../../../src/cluster/member/node-parts.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 

@@ -9,11 +9,11 @@ import {
   syncMethod,
   tagsMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
-import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import type { MemberRecord } from '../../../src/cluster/swim/exchange.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { createKeyring } from '../../../src/cluster/settings/keyring.ts';
+import type { MemberRecord } from '../../../src/gossip/swim/exchange.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { callerKnowing, callerNamed } from '../../support/test-nodes.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EventHub, expectCoalesceMs } from '../../../src/cluster/events/event-hub.ts';
-import { checkOptionsTogether } from '../../../src/cluster/options.ts';
-import { resolveSwimSettings } from '../../../src/cluster/swim/settings.ts';
+import { checkOptionsTogether } from '../../../src/cluster/settings/options.ts';
+import { resolveSwimSettings } from '../../../src/gossip/swim/settings.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 describe('options of a cluster that do not fit its membership', () => {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { before, describe, test } from 'node:test';
-import { type ClusterOptions, resolveClusterOptions } from '../../../src/cluster/options.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import type { LoadBalancer } from '../../../src/cluster/pool/routing/node-source.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { type ClusterOptions, resolveClusterOptions } from '../../../src/cluster/settings/options.ts';
 import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import type { LoadBalancer } from '../../../src/pool/routing/node-source.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const SECRET = 'correct horse battery staple 123';

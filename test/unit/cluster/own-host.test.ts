@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { findListenAddress, findOwnAddress, findOwnHost } from '../../../src/cluster/own-host.ts';
+import { findListenAddress, findOwnAddress, findOwnHost } from '../../../src/cluster/seeds/own-host.ts';
 import { expectSeeds } from '../../../src/cluster/seeds/seed-targets.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

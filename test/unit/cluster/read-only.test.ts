@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { ClusterOptions } from '../../../src/cluster/options.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import type { ClusterOptions } from '../../../src/cluster/settings/options.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a node with readOnlyWithoutQuorum', () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { joinMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
-import type { ClusterPeer } from '../../../src/cluster/options.ts';
 import type { KeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import type { ClusterPeer } from '../../../src/cluster/settings/options.ts';
 import { Server } from '../../../src/node/server.ts';
 import { ConnectionPool } from '../../../src/rpc/client/connection-pool.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

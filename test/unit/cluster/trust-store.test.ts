@@ -3,15 +3,15 @@ import { describe, it } from 'node:test';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { findExpulsions } from '../../../src/cluster/security/expulsions.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
+import { NOTHING_TO_SHARE, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
 import {
   advance,
   beginRotation,
   createKeyring,
   gossipKey,
   type Keyring,
-} from '../../../src/cluster/security/keyring.ts';
-import { NOTHING_TO_SHARE, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
+} from '../../../src/cluster/settings/keyring.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 
 describe('keys of another side of the cluster', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { UnreadableWatch } from '../../../src/cluster/node-reactions.ts';
-import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { UnreadableWatch } from '../../../src/cluster/member/node-reactions.ts';
+import type { NodeInfo } from '../../../src/gossip/swim/node-info.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 
 describe('datagrams that cannot be read', () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { stripVTControlCharacters } from 'node:util';
 import fc from 'fast-check';
-import { codeFrame, formatDiagnostic } from '../../../src/codegen/diagnostic.ts';
+import { codeFrame, formatDiagnostic } from '../../../src/codegen/sources/diagnostic.ts';
 
 for (const [fact, sourceLine, part, marker] of [
   ['a marker covers what is wrong', '  a: any;', 'any', '     ^^^'],

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MethodModel } from '../../../src/codegen/model.ts';
+import type { MethodModel } from '../../../src/codegen/model/model.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 import { describeType, lowered, lowerText } from '../../support/lower-text.ts';
 

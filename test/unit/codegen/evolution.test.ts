@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import { readNumber, writeNumber } from '../../../src/rpc/wire/values/numbers.ts';
+import { readNumber, writeNumber } from '../../../src/codecs/binary/numbers.ts';
 import { shapeStoreMethods } from '../../golden/codegen/generated/shape-store/codec.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
-import type { TypeModel } from '../../../src/codegen/model.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
+import type { TypeModel } from '../../../src/codegen/model/model.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { codecsOf, fieldModel, structModel } from '../../support/emit-model.ts';
 import { scalarModel } from '../../support/model-types.ts';

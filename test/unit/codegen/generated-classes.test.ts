@@ -3,9 +3,9 @@ import { test } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
-import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
-import type { AnyMethod } from '../../../src/rpc/wire/method.ts';
+import type { AnyMethod } from '../../../src/codecs/layout/method.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
+import type { CallOptions, Channel } from '../../../src/rpc/calls/channel.ts';
 import {
   ComputeClient,
   type ComputeHandler,

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { ByteReader, MalformedBytesError } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { computeErrorCodec, computeMethods } from '../../golden/codegen/generated/compute/codec.ts';
 import { shapeStoreMethods } from '../../golden/codegen/generated/shape-store/codec.ts';
 

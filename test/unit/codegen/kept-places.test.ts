@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { changeText, compareServices } from '../../../src/codegen/evolution/compare-services.ts';
 import { readLock } from '../../../src/codegen/evolution/lock-file.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 import { changesBetween, lockAfter, versionsOf } from '../../support/two-versions.ts';

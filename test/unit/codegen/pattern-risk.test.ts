@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { formatDiagnostic } from '../../../src/codegen/diagnostic.ts';
-import { longestSafeText, riskOfPattern } from '../../../src/codegen/pattern-risk.ts';
+import { longestSafeText, riskOfPattern } from '../../../src/codegen/model/pattern-risk.ts';
+import { formatDiagnostic } from '../../../src/codegen/sources/diagnostic.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 
 const EXPONENTIAL = [

@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { compareLayouts, verdictOf } from '../../../src/codecs/layout/compare-layouts.ts';
+import type { MethodSchema } from '../../../src/codecs/layout/layout.ts';
+import type { AnyMethod, Codec } from '../../../src/codecs/layout/method.ts';
 import {
   methodSchema,
   readLock,
   type ServiceMethod,
   type ServiceSchema,
 } from '../../../src/codegen/evolution/lock-file.ts';
-import type { AnyMethod, Codec } from '../../../src/rpc/wire/method.ts';
-import { compareLayouts, verdictOf } from '../../../src/rpc/wire/type-layout/compare-layouts.ts';
-import type { MethodSchema } from '../../../src/rpc/wire/type-layout/layout.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { versionOf } from '../../support/two-versions.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { formatDiagnostic } from '../../../src/codegen/diagnostic.ts';
+import { formatDiagnostic } from '../../../src/codegen/sources/diagnostic.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 
 const HEAD = "import type { Service, Stream } from 'rpcnet';\n";

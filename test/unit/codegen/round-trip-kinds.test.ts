@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { genericStoreErrorCodec, genericStoreMethods } from '../../golden/codegen/generated/generic-store/codec.ts';
 import { valueStoreMethods } from '../../golden/codegen/generated/value-store/codec.ts';
 

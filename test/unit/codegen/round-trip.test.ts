@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { shapeStoreErrorCodec, shapeStoreMethods } from '../../golden/codegen/generated/shape-store/codec.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import type { TypeModel } from '../../../src/codegen/model.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
+import type { TypeModel } from '../../../src/codegen/model/model.ts';
 import { codecsOf } from '../../support/emit-model.ts';
 import { scalarModel } from '../../support/model-types.ts';
 

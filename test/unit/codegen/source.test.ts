@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { relativePath } from '../../../src/codegen/emit/emit-service.ts';
-import { hash64 } from '../../../src/codegen/emit/fingerprints.ts';
-import { resolvePath } from '../../../src/codegen/file-set.ts';
+import { hash64 } from '../../../src/codegen/evolution/fingerprints.ts';
+import { resolvePath } from '../../../src/codegen/sources/file-set.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 
 test('the hash is FNV-1a with 64 bits', () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
-import type { Codec } from '../../../src/rpc/wire/method.ts';
+import type { Codec } from '../../../src/codecs/layout/method.ts';
 import { computeErrorCodec, computeMethods } from '../../golden/codegen/generated/compute/codec.ts';
 import { kindMethods as kinds } from '../../golden/codegen/generated/kind/codec.ts';
 import { shapeStoreMethods as methods } from '../../golden/codegen/generated/shape-store/codec.ts';
@@ -12,7 +12,7 @@ const request = (method: { readonly request: unknown }): Codec<unknown> => metho
 
 const ONE = '000000000000f03f';
 
-// Whoever changes a row here changes what peers of other versions read: raise the version in src/codegen/emit/fingerprints.ts.
+// Whoever changes a row here changes what peers of other versions read: raise the version in src/codegen/evolution/fingerprints.ts.
 const FORMAT: readonly (readonly [what: string, codec: Codec<unknown>, value: unknown, hex: string])[] = [
   [
     'parameters stand one after the other',

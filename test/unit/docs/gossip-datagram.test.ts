@@ -3,8 +3,8 @@ import { createDecipheriv, createHash, hkdfSync } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
-import { gossipKey } from '../../../src/cluster/security/keyring.ts';
-import { writeHeader, writePart } from '../../../src/cluster/swim/messages.ts';
+import { gossipKey } from '../../../src/cluster/settings/keyring.ts';
+import { writeHeader, writePart } from '../../../src/gossip/swim/messages.ts';
 
 const secret = Buffer.alloc(32, 7);
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { CLUSTER_OPTIONS, resolveClusterOptions, TUNING_OPTIONS } from '../../../src/cluster/options.ts';
-import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
+import { CLUSTER_OPTIONS, resolveClusterOptions, TUNING_OPTIONS } from '../../../src/cluster/settings/options.ts';
+import type { MembershipEvent } from '../../../src/gossip/swim/effects.ts';
 import { OWN_OPTIONS } from '../../../src/node/join-cluster.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { hashText } from '../../../src/base/util/hash-text.ts';
-import { KeyOwners } from '../../../src/cluster/pool/key-owners.ts';
-import { mix } from '../../../src/cluster/pool/routing/rendezvous.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { mix } from '../../../src/pool/routing/rendezvous.ts';
+import { KeyOwners } from '../../../src/pool/workers/key-owners.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { FakeMembership, node } from '../cluster/pool/routing/fake-membership.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 

@@ -13,14 +13,17 @@ import {
   tagsMethod,
   udpMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
-import { keysMethod } from '../../../src/cluster/ownership/keys-method.ts';
+import { keysMethod } from '../../../src/cluster/links/keys-method.ts';
 import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
-import { MAX_PARTS, type Part, writePart } from '../../../src/cluster/swim/messages.ts';
-import { STATE_RANK } from '../../../src/cluster/swim/node-info.ts';
-import { MEMBERS_PER_PAGE } from '../../../src/cluster/swim/sync.ts';
-import { MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES } from '../../../src/cluster/swim/tags.ts';
-import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/cluster/swim/wire-fields.ts';
+import { MAX_DEPTH } from '../../../src/codecs/binary/containers.ts';
+import { MAX_BIGINT_BYTES } from '../../../src/codecs/binary/numbers.ts';
+import { MAX_LAYOUT_BYTES } from '../../../src/codecs/layout/layout-bytes.ts';
+import { MAX_PARTS, type Part, writePart } from '../../../src/gossip/swim/messages.ts';
+import { STATE_RANK } from '../../../src/gossip/swim/node-info.ts';
+import { MEMBERS_PER_PAGE } from '../../../src/gossip/swim/sync.ts';
+import { MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES } from '../../../src/gossip/swim/tags.ts';
+import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/gossip/swim/wire-fields.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../../src/rpc/engine/call-settings.ts';
 import { CloseCode } from '../../../src/rpc/engine/close-code.ts';
 import * as limits from '../../../src/rpc/wire/frame.ts';
@@ -28,9 +31,6 @@ import { FrameBuffer, FrameFlag, FrameType } from '../../../src/rpc/wire/frame.t
 import { ALPN, type Hello, TAKES_BULK_LANE, VERSIONS, writeHello } from '../../../src/rpc/wire/hello.ts';
 import { NO_METADATA } from '../../../src/rpc/wire/metadata.ts';
 import { writeRequestHead } from '../../../src/rpc/wire/payloads.ts';
-import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
-import { MAX_DEPTH } from '../../../src/rpc/wire/values/containers.ts';
-import { MAX_BIGINT_BYTES } from '../../../src/rpc/wire/values/numbers.ts';
 import { codeBlocks, hexBytes, missingRows, readDocument, sectionOf, tableRows } from './markdown.ts';
 
 const document = readDocument('docs/internals/protocol.md');

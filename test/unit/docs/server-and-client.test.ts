@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { ClientState, HealthStatus } from '../../../src/index.ts';
-import { healthCheckMethod, healthWatchMethod } from '../../../src/rpc/health.ts';
-import { reflectionMethod } from '../../../src/rpc/reflection.ts';
+import { healthCheckMethod, healthWatchMethod } from '../../../src/rpc/services/health.ts';
+import { reflectionMethod } from '../../../src/rpc/services/reflection.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 const document = readDocument('docs/reference/standalone.md');

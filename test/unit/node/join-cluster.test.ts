@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { inspect } from 'node:util';
 import { Deferred } from '../../../src/base/util/wait.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
-import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
+import type { CallOptions, Channel } from '../../../src/rpc/calls/channel.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const who = rawMethod('Who.who');

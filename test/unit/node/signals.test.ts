@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ProcessShutdown } from '../../../src/base/system/process-shutdown.ts';
 import { waitFor } from '../../../src/base/util/wait.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { HttpGateway } from '../../../src/gateways/http/http-gateway.ts';
 import { type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
-import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import type { ServiceRegistration } from '../../../src/rpc/services/service.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { FakeProcess } from '../../support/fake-process.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, type Interceptor, Server } from '../../../src/index.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

@@ -4,9 +4,9 @@ import { describe, it } from 'node:test';
 import type { GreetingHandler } from '../../../examples/greeting/generated/greeting/index.ts';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { onAbort } from '../../../src/base/util/abort.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import { type BatchHandler, batched } from '../../../src/rpc/server/batched.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { startPair, type TestPair } from '../../support/test-pair.ts';
 
 describe('batched calls', () => {

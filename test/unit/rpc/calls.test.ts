@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../src/node/server.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 import { countTo, replyToEach, sumOf } from '../../support/stream-handlers.ts';
 

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { Connection } from '../../../src/base/interfaces/transport.ts';
+import { bytesCodec, type MethodDescriptor } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
 import { CloseCode } from '../../../src/rpc/engine/close-code.ts';
 import { ALPN } from '../../../src/rpc/wire/hello.ts';
-import { bytesCodec, type MethodDescriptor } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const ROUND_TRIP_MS = 40;

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { type MethodDescriptor, rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import { type MethodDescriptor, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const upload = rawMethod('T.upload', 'clientStreaming');

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { type TestHost, TestNetwork } from '../../../src/testing/test-network.ts';
 
 const get = rawMethod('Test.get', 'unary', { safe: true });

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
 import { Deferred } from '../../../src/base/util/wait.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, type Interceptor, isStream, RpcError, Server } from '../../../src/index.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const EMPTY = Buffer.alloc(0);

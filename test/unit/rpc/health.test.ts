@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import { HealthClient } from '../../../src/rpc/health.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
+import { HealthClient } from '../../../src/rpc/services/health.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 describe('the health of a server', () => {

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server } from '../../../src/index.ts';
-import { watchHeap } from '../../../src/rpc/heap-warning.ts';
+import { watchHeap } from '../../../src/rpc/runtime/heap-warning.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const MIB = 2 ** 20;

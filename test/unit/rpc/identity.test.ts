@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { joinCluster } from '../../../src/cluster.ts';
 import { batched, Client, defineService, intercept, Server, stream } from '../../../src/index.ts';
-import { receivedTenant, receivedUser, withIdentity, withJobId } from '../../../src/rpc/identity.ts';
+import { receivedTenant, receivedUser, withIdentity, withJobId } from '../../../src/rpc/calls/identity.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const method = { input: z.unknown(), output: z.unknown() };

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { afterEach, describe, it, mock } from 'node:test';
+import { MAX_LAYOUT_BYTES } from '../../../src/codecs/layout/layout-bytes.ts';
+import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { bytesCodec, type MethodDescriptor, type MethodLayout } from '../../../src/rpc/wire/method.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { layoutMethod, servedLayoutMethod } from '../../../src/rpc/wire/method-layout.ts';
-import { MAX_LAYOUT_BYTES } from '../../../src/rpc/wire/type-layout/layout-bytes.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 afterEach(() => mock.restoreAll());

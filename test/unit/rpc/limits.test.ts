@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { type MethodKind, rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
-import { slotReservationMethod } from '../../../src/rpc/health.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
-import { type MethodKind, rawMethod } from '../../../src/rpc/wire/method.ts';
+import { slotReservationMethod } from '../../../src/rpc/services/health.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const LIMIT = 100_000;

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { createConsoleLogger } from '../../../src/base/system/console-logger.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import { Server } from '../../../src/node/server.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

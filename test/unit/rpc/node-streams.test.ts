@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { Duplex, PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
+import type { Interceptor } from '../../../src/rpc/calls/intercepted-call.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { Interceptor } from '../../../src/rpc/intercepted-call.ts';
 import { responsesOf } from '../../../src/rpc/streams/iteration.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { countBytes } from '../../support/stream-handlers.ts';
 

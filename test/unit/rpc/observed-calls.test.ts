@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { type MethodDescriptor, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Server } from '../../../src/node/server.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
 import type { CallMeter } from '../../../src/rpc/meters/call-meter.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
-import { type MethodDescriptor, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 const EMPTY = Buffer.alloc(0);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { serviceRows } from '../../../src/cli/cluster-text.ts';
+import { serviceRows } from '../../../src/cli/operator/cluster-text.ts';
 import { reportOf } from '../../../src/cluster/admin/admin-report.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { Client, defineService, RpcError, stream } from '../../../src/index.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const EMPTY = Buffer.alloc(0);

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { hasDetails } from '../../../src/codecs/binary/mismatch.ts';
+import { type Codec, type MethodKind, rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import { HealthClient, healthService } from '../../../src/rpc/health.ts';
-import { ReflectionClient, reflectionService } from '../../../src/rpc/reflection.ts';
-import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import { type Codec, type MethodKind, rawMethod } from '../../../src/rpc/wire/method.ts';
-import { hasDetails } from '../../../src/rpc/wire/values/mismatch.ts';
+import { HealthClient, healthService } from '../../../src/rpc/services/health.ts';
+import { ReflectionClient, reflectionService } from '../../../src/rpc/services/reflection.ts';
+import type { MethodRegistration } from '../../../src/rpc/services/service.ts';
 import { computeMethods } from '../../golden/codegen/generated/compute/codec.ts';
 import { computeService } from '../../golden/codegen/generated/compute/server.ts';
 import { countTo, replyToEach, sumOf } from '../../support/stream-handlers.ts';

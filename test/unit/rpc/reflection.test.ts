@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { HealthClient } from '../../../src/rpc/health.ts';
-import type { Interceptor } from '../../../src/rpc/intercepted-call.ts';
-import { dynamicMethod, ReflectionClient, type ServiceDescription } from '../../../src/rpc/reflection.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import type { Interceptor } from '../../../src/rpc/calls/intercepted-call.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import { HealthClient } from '../../../src/rpc/services/health.ts';
+import { dynamicMethod, ReflectionClient, type ServiceDescription } from '../../../src/rpc/services/reflection.ts';
 import { type ComputeHandler, computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

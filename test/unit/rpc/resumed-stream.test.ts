@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
-import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
+import type { CallOptions, Channel } from '../../../src/rpc/calls/channel.ts';
 import { resumedStream } from '../../../src/rpc/client/resumed-stream.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { isCollected } from '../../support/collect-garbage.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { describe, it } from 'node:test';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const items = rawMethod('T.items', 'serverStreaming');

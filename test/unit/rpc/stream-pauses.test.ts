@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../src/node/server.ts';
-import type { CallContext } from '../../../src/rpc/call-context.ts';
-import type { CallOptions } from '../../../src/rpc/channel.ts';
+import type { CallContext } from '../../../src/rpc/calls/call-context.ts';
+import type { CallOptions } from '../../../src/rpc/calls/channel.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const feed = rawMethod('T.feed', 'serverStreaming');

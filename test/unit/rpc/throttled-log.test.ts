@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ThrottledLog } from '../../../src/rpc/throttled-log.ts';
+import { ThrottledLog } from '../../../src/rpc/runtime/throttled-log.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { readBytes, writeBytes } from '../../../src/codecs/binary/scalars.ts';
+import { bytesCodec, type Codec, rawMethod } from '../../../src/codecs/layout/method.ts';
 import { Client, type Interceptor, RpcError, Server } from '../../../src/index.ts';
 import { InboundQueue } from '../../../src/rpc/engine/inbound.ts';
 import { FrameType } from '../../../src/rpc/wire/frame.ts';
 import { FrameDecoder } from '../../../src/rpc/wire/frame-decoder.ts';
-import { bytesCodec, type Codec, rawMethod } from '../../../src/rpc/wire/method.ts';
-import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { frameOf } from '../../support/call-pair.ts';
 

@@ -3,7 +3,7 @@
 // body would also round large numbers, such as a seed.
 import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../../base/errors/rpc-error.ts';
-import { MAX_DEPTH } from '../../../rpc/wire/values/containers.ts';
+import { MAX_DEPTH } from '../../../codecs/binary/containers.ts';
 import { HttpError } from '../../http/http-error.ts';
 import { parseBody } from '../../http/request-bodies.ts';
 import { closingQuote } from '../responses/json-summary.ts';

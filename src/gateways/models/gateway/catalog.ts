@@ -8,10 +8,10 @@ import {
   PATH_TAG_PREFIX,
   SERVER_KIND_TAG,
 } from '../../../cluster/admin/model-tags.ts';
-import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
-import { describedFilter, type TagFilterInput } from '../../../cluster/pool/routing/tag-filter.ts';
-import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
-import type { Tags } from '../../../cluster/swim/node-info.ts';
+import type { Tags } from '../../../gossip/swim/node-info.ts';
+import type { ClusterClient } from '../../../pool/client/cluster-client.ts';
+import { describedFilter, type TagFilterInput } from '../../../pool/routing/tag-filter.ts';
+import { isServing, type Worker } from '../../../pool/routing/worker.ts';
 import {
   LIST_TAG,
   type ListedModel,

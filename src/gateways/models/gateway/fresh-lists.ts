@@ -1,8 +1,8 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../../base/util/wait.ts';
 import { SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
-import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
-import type { Worker } from '../../../cluster/pool/routing/worker.ts';
+import type { ClusterClient } from '../../../pool/client/cluster-client.ts';
+import type { Worker } from '../../../pool/routing/worker.ts';
 import { FRESH_LIST, LIST_TAG, listMethod, listTagOf } from '../relay/model-list.ts';
 
 /**

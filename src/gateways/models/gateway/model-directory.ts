@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { shorten } from '../../../base/util/shorten.ts';
-import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
+import type { ClusterClient } from '../../../pool/client/cluster-client.ts';
 import { jsonResponse } from '../../http/route.ts';
 import type { SentResponse } from '../../http/send-response.ts';
 import { toOpenAiModel } from '../dialects/openai.ts';

@@ -1,8 +1,8 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../../base/util/wait.ts';
 import { MODEL_SERVICE, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
-import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
-import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
+import { isServing, type Worker } from '../../../pool/routing/worker.ts';
+import type { WorkerRegistry } from '../../../pool/workers/worker-registry.ts';
 import { LIST_TAG } from '../relay/model-list.ts';
 
 /**

@@ -1,8 +1,8 @@
 import type { Clock } from '../../../base/interfaces/environment.ts';
 import { waitFor } from '../../../base/util/wait.ts';
 import { CONTINUES_TEXT_TAG, MODEL_SERVICE, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
-import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
-import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
+import type { ClusterClient } from '../../../pool/client/cluster-client.ts';
+import { isServing, type Worker } from '../../../pool/routing/worker.ts';
 import { toOllamaModel } from '../dialects/ollama.ts';
 import { ollamaStatusMethod, withoutLatest } from '../relay/model-list.ts';
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';

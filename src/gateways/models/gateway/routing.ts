@@ -2,8 +2,8 @@
 
 import { expectBooleans, expectInteger } from '../../../base/errors/expect.ts';
 import type { Logger } from '../../../base/interfaces/environment.ts';
-import { resolveRuntime } from '../../../rpc/runtime.ts';
-import { ThrottledLog } from '../../../rpc/throttled-log.ts';
+import { resolveRuntime } from '../../../rpc/runtime/runtime.ts';
+import { ThrottledLog } from '../../../rpc/runtime/throttled-log.ts';
 import { DEFAULT_MAX_BODY_BYTES, expectPaths } from '../model-node.ts';
 import { parseModelNames } from '../relay/model-list.ts';
 import { ServerLog } from '../upstream/server-log.ts';

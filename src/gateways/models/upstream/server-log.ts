@@ -7,10 +7,10 @@ import {
   MODEL_TAG_PREFIX,
   PATH_TAG_PREFIX,
 } from '../../../cluster/admin/model-tags.ts';
-import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../../cluster/pool/routing/worker.ts';
-import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
-import type { Runtime } from '../../../rpc/runtime.ts';
-import { LogThrottle, type ThrottledLog } from '../../../rpc/throttled-log.ts';
+import { isServing, NOT_RESPONDING_TAG, type Worker, type WorkerEvent } from '../../../pool/routing/worker.ts';
+import type { WorkerRegistry } from '../../../pool/workers/worker-registry.ts';
+import type { Runtime } from '../../../rpc/runtime/runtime.ts';
+import { LogThrottle, type ThrottledLog } from '../../../rpc/runtime/throttled-log.ts';
 import { type ServerNames, serverNames } from '../relay/relay-method.ts';
 import type { StaleUseListener } from './host-addresses.ts';
 import { API_KEY_ADVICE } from './server-watch.ts';

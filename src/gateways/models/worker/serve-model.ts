@@ -3,7 +3,7 @@ import { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
 import { CONTINUES_TEXT_TAG, MODEL_TAG_PREFIX } from '../../../cluster/admin/model-tags.ts';
 import { type ClusterNode, joinCluster } from '../../../node/join-cluster.ts';
-import type { ServiceRegistration } from '../../../rpc/service.ts';
+import type { ServiceRegistration } from '../../../rpc/services/service.ts';
 import { threaded } from '../../../rpc/threads/threaded.ts';
 import { CHAT_PATH } from '../dialects/routes.ts';
 import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { inspect } from 'node:util';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Server } from '../../../../src/node/server.ts';
-import type { CallOptions } from '../../../../src/rpc/channel.ts';
-import { slotReservationMethod } from '../../../../src/rpc/health.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { CallOptions } from '../../../../src/rpc/calls/channel.ts';
+import { slotReservationMethod } from '../../../../src/rpc/services/health.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 describe('calls above the capacity of all workers', () => {

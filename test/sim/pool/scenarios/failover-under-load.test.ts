@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Pool, run, times } from '../../../support/pool-setup.ts';
 
 describe('idempotent calls in a busy pool', () => {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import type { Strategy } from '../../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import type { Strategy } from '../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { Interceptor } from '../../../../src/rpc/calls/intercepted-call.ts';
 import type { ServerOptions } from '../../../../src/rpc/server/server-options.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
 import { ClusterClient, type ClusterOptions, joinCluster } from '../../../../src/cluster.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import type { Interceptor } from '../../../../src/index.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { slotReservationMethod } from '../../../../src/rpc/health.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { slotReservationMethod } from '../../../../src/rpc/services/health.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe('room that a full worker keeps for a node', () => {

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import type { CallContext } from '../../../../src/rpc/call-context.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import type { CallContext } from '../../../../src/rpc/calls/call-context.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { Pool } from '../../../support/pool-setup.ts';
 
 for (const caller of ['pool', 'client'] as const) {

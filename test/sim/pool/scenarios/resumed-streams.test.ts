@@ -2,13 +2,13 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { ClusterMembership } from '../../../../src/cluster/cluster-membership.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import type { Server } from '../../../../src/node/server.ts';
-import type { CallContext } from '../../../../src/rpc/call-context.ts';
-import type { RequestOrStream, StreamOptions } from '../../../../src/rpc/channel.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { CallContext } from '../../../../src/rpc/calls/call-context.ts';
+import type { RequestOrStream, StreamOptions } from '../../../../src/rpc/calls/channel.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 import { startPair } from '../../../support/test-pair.ts';
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { CallOptions } from '../../../../src/rpc/channel.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { CallOptions } from '../../../../src/rpc/calls/channel.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe("busy callers of a worker with capacity 'auto'", () => {

@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
-import type { StrategyName } from '../../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { CallContext } from '../../../../src/rpc/call-context.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/client/cluster-client.ts';
+import type { StrategyName } from '../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { CallContext } from '../../../../src/rpc/calls/call-context.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 const unary = rawMethod('Job.run', 'unary');

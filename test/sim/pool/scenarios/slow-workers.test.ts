@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { AttemptMonitor } from '../../../../src/cluster/pool/attempt-monitor.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { AttemptMonitor } from '../../../../src/pool/attempts/attempt-monitor.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 

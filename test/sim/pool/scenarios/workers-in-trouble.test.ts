@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { Transport } from '../../../../src/base/interfaces/transport.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import type { Strategy, StrategyName } from '../../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import type { Strategy, StrategyName } from '../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import type { ServerOptions } from '../../../../src/rpc/server/server-options.ts';
-import type { MethodRegistration } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import type { MethodRegistration } from '../../../../src/rpc/services/service.ts';
 import { countBytes } from '../../../support/stream-handlers.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

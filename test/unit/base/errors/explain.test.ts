@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { explain } from '../../../../src/base/errors/explain.ts';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Client, Server } from '../../../../src/index.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { startPair } from '../../../support/test-pair.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
-import { PartitionDetector } from '../../../../src/cluster/failure-detector/partition.ts';
+import { PartitionDetector } from '../../../../src/gossip/failure-detector/partition.ts';
 
 describe('a partition', () => {
   test('is detected when at most half is reachable for the grace time', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
-import { deviationsAt, PhiAccrual, phiOf, resolvePhiSettings } from '../../../../src/cluster/failure-detector/phi.ts';
+import { deviationsAt, PhiAccrual, phiOf, resolvePhiSettings } from '../../../../src/gossip/failure-detector/phi.ts';
 
 const SETTINGS = resolvePhiSettings();
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type PhiOptions, resolvePhiSettings } from '../../../../src/cluster/failure-detector/phi.ts';
-import { resolveSwimSettings } from '../../../../src/cluster/swim/settings.ts';
+import { type PhiOptions, resolvePhiSettings } from '../../../../src/gossip/failure-detector/phi.ts';
+import { resolveSwimSettings } from '../../../../src/gossip/swim/settings.ts';
 
 describe('the settings of phi', () => {
   for (const [profile, heartbeatIntervalMs, minDeviationMs] of [

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { PhiDetector } from '../../../../src/cluster/failure-detector/phi.ts';
-import { WatchSet } from '../../../../src/cluster/failure-detector/watch-set.ts';
+import { PhiDetector } from '../../../../src/gossip/failure-detector/phi.ts';
+import { WatchSet } from '../../../../src/gossip/failure-detector/watch-set.ts';
 
 test('in a small cluster every node is watched', () => {
   assert.deepEqual([...watching('me', ['a', 'b', 'c', 'd']).chosen()].sort(), ['a', 'b', 'c', 'd']);

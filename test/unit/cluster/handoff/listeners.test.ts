@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import type { OwnersListener } from '../../../../src/cluster/pool/key-owners.ts';
 import { defineService, stream } from '../../../../src/index.ts';
+import type { OwnersListener } from '../../../../src/pool/workers/key-owners.ts';
 import { RoomsCluster } from '../../../support/rooms.ts';
 
 describe('a listener of onOwnersChange with a second parameter', () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { WorkerOutcome } from '../../../../src/cluster/pool/broadcast.ts';
+import type { WorkerOutcome } from '../../../../src/pool/client/broadcast.ts';
 import { HTTPProxyClient, httpProxyService } from '../../../golden/codegen/generated/http-proxy/index.ts';
 import { Cache, collect, Mail, Mesh } from '../../../support/mesh.ts';
 

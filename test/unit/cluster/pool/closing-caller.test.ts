@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Server } from '../../../../src/node/server.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe('a caller whose server is closing', () => {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { CallContext } from '../../../../src/rpc/call-context.ts';
-import { dynamicMethod } from '../../../../src/rpc/reflection.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { CallContext } from '../../../../src/rpc/calls/call-context.ts';
+import { dynamicMethod } from '../../../../src/rpc/services/reflection.ts';
 import { ComputeClient, computeMethods } from '../../../golden/codegen/generated/compute/index.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

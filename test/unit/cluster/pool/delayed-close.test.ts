@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe('a worker that closes', () => {

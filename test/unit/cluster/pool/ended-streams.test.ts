@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { describe, it } from 'node:test';
 import { waitFor } from '../../../../src/base/util/wait.ts';
-import { hostOf } from '../../../../src/cluster/pool/pool-host.ts';
 import {
   type CallContext,
   type Channel,
@@ -13,6 +12,7 @@ import {
   rawMethod,
   type StreamOptions,
 } from '../../../../src/index.ts';
+import { hostOf } from '../../../../src/pool/workers/pool-host.ts';
 import { isCollected } from '../../../support/collect-garbage.ts';
 import { Cache, Mesh } from '../../../support/mesh.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { claimFollowUp, recordDequeue } from '../../../../src/cluster/pool/follow-ups.ts';
+import { claimFollowUp, recordDequeue } from '../../../../src/pool/queue/follow-ups.ts';
 
 describe('the next call of a handler', () => {
   const wait = { startedAt: 10, waitedMs: 300 };

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Deferred } from '../../../../src/base/util/wait.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { Interceptor } from '../../../../src/rpc/intercepted-call.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
+import type { Interceptor } from '../../../../src/rpc/calls/intercepted-call.ts';
 import { countTo } from '../../../support/stream-handlers.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 

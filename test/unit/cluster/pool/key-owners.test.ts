@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { KeyOwners } from '../../../../src/cluster/pool/key-owners.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { KeyOwners } from '../../../../src/pool/workers/key-owners.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { Cache, collect, distinct, Mail, Mesh } from '../../../support/mesh.ts';
 import { FakeMembership, node } from './routing/fake-membership.ts';
 

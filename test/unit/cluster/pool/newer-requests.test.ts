@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { before, describe, it } from 'node:test';
 import { z } from 'zod';
+import type { AnyMethod } from '../../../../src/codecs/layout/method.ts';
 import { toPublicError } from '../../../../src/gateways/http/http-error.ts';
 import {
   type Channel,
@@ -11,7 +12,6 @@ import {
   type ServiceRegistration,
   stream,
 } from '../../../../src/index.ts';
-import type { AnyMethod } from '../../../../src/rpc/wire/method.ts';
 import { collect, Mesh } from '../../../support/mesh.ts';
 import { type Version, versionsOf } from '../../../support/two-versions.ts';
 

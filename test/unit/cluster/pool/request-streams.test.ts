@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { createInterface } from 'node:readline';
 import { PassThrough, Readable } from 'node:stream';
 import { describe, it } from 'node:test';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import type { Interceptor, ServerOptions } from '../../../../src/index.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 describe('a stream of requests that a worker refuses', () => {

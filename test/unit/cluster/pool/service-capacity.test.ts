@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createWorker } from '../../../../src/cluster/pool/routing/worker.ts';
-import { ServiceCapacities } from '../../../../src/cluster/pool/service-capacity.ts';
+import { ServiceCapacities } from '../../../../src/pool/queue/service-capacity.ts';
+import { createWorker } from '../../../../src/pool/routing/worker.ts';
 import { FakeClock } from '../../../../src/testing.ts';
 import { node } from './routing/fake-membership.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { MAX_TAGS } from '../../../../src/cluster/swim/tags.ts';
+import { MAX_TAGS } from '../../../../src/gossip/swim/tags.ts';
 import { Cache, distinct, Mail, Mesh } from '../../../support/mesh.ts';
 
 describe('the services of a node', () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Pool, run, times } from '../../../support/pool-setup.ts';
 
 for (const [name, { limit, server }] of Object.entries({

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { EndedStream, EndedStreams } from '../../../../src/cluster/pool/ended-streams.ts';
+import { EndedStream, EndedStreams } from '../../../../src/pool/attempts/ended-streams.ts';
 
 /** Lets a test run the tasks of `afterInput` one by one. */
 function start() {

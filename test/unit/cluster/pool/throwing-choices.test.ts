@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { LogFields } from '../../../../src/base/interfaces/environment.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import type { Strategy } from '../../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
-import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
+import type { Tags } from '../../../../src/gossip/swim/node-info.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import type { Strategy } from '../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 describe('a filter that throws for a worker', () => {

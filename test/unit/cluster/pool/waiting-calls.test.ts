@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { WaitingCalls } from '../../../../src/cluster/pool/waiting-calls.ts';
+import { WaitingCalls } from '../../../../src/pool/queue/waiting-calls.ts';
 import { FakeClock } from '../../../../src/testing/fake-clock.ts';
 import { garbageCollector } from '../../../support/collect-garbage.ts';
 import { Pool, run } from '../../../support/pool-setup.ts';

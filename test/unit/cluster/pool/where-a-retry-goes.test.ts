@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { Connection, Transport } from '../../../../src/base/interfaces/transport.ts';
-import { NOT_RESPONDING_TAG } from '../../../../src/cluster/pool/routing/worker.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import type { WorkersOptions } from '../../../../src/node/join-cluster.ts';
-import type { ServiceRegistration } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
+import { NOT_RESPONDING_TAG } from '../../../../src/pool/routing/worker.ts';
+import type { ServiceRegistration } from '../../../../src/rpc/services/service.ts';
 import { Pool } from '../../../support/pool-setup.ts';
 
 const unary = rawMethod('Jobs.run', 'unary');

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
-import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
-import { MAX_INLINE_TAG_BYTES, tagBytes } from '../../../../src/cluster/swim/tags.ts';
-import { MAX_EPOCH } from '../../../../src/cluster/swim/wire-fields.ts';
+import type { Tags } from '../../../../src/gossip/swim/node-info.ts';
+import { MAX_INLINE_TAG_BYTES, tagBytes } from '../../../../src/gossip/swim/tags.ts';
+import { MAX_EPOCH } from '../../../../src/gossip/swim/wire-fields.ts';
 
 /** Generators of the values that membership messages are made of. */
 const texts = fc.string({ unit: 'grapheme', maxLength: 20 });

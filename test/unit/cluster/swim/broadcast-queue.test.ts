@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
-import { BroadcastQueue, transmitLimit } from '../../../../src/cluster/swim/broadcast-queue.ts';
+import { BroadcastQueue, transmitLimit } from '../../../../src/gossip/swim/broadcast-queue.ts';
 
 describe('how often an update is sent: 4 * ceil(log10(n + 1))', () => {
   for (const [nodes, limit] of [

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { Part } from '../../../../src/cluster/swim/messages.ts';
-import type { NodeState } from '../../../../src/cluster/swim/node-info.ts';
+import type { Part } from '../../../../src/gossip/swim/messages.ts';
+import type { NodeState } from '../../../../src/gossip/swim/node-info.ts';
 import { aliveOf, EngineUnderTest, EPOCH, eventsIn, partsIn, recordOf } from './engine-under-test.ts';
 
 const STATES: readonly NodeState[] = ['alive', 'suspect', 'failed', 'left'];

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { PartitionDetector } from '../../../../src/cluster/failure-detector/partition.ts';
-import { PhiDetector } from '../../../../src/cluster/failure-detector/phi.ts';
-import type { MembershipEvent, SwimEffect, SwimTimer, TimerKind } from '../../../../src/cluster/swim/effects.ts';
-import type { MemberRecord } from '../../../../src/cluster/swim/exchange.ts';
+import { PartitionDetector } from '../../../../src/gossip/failure-detector/partition.ts';
+import { PhiDetector } from '../../../../src/gossip/failure-detector/phi.ts';
+import type { MembershipEvent, SwimEffect, SwimTimer, TimerKind } from '../../../../src/gossip/swim/effects.ts';
+import type { MemberRecord } from '../../../../src/gossip/swim/exchange.ts';
 import {
   type AlivePart,
   type Datagram,
@@ -12,10 +12,10 @@ import {
   readDatagram,
   writeHeader,
   writePart,
-} from '../../../../src/cluster/swim/messages.ts';
-import type { NodeState } from '../../../../src/cluster/swim/node-info.ts';
-import { resolveSwimSettings, type SwimSettingsOptions } from '../../../../src/cluster/swim/settings.ts';
-import { Swim, type SwimOptions } from '../../../../src/cluster/swim/swim.ts';
+} from '../../../../src/gossip/swim/messages.ts';
+import type { NodeState } from '../../../../src/gossip/swim/node-info.ts';
+import { resolveSwimSettings, type SwimSettingsOptions } from '../../../../src/gossip/swim/settings.ts';
+import { Swim, type SwimOptions } from '../../../../src/gossip/swim/swim.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 
 /** The epoch of every node in these tests, unless a test says otherwise. */

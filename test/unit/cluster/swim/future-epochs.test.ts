@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { MAX_EPOCH, MAX_INCARNATION } from '../../../../src/cluster/swim/wire-fields.ts';
+import { MAX_EPOCH, MAX_INCARNATION } from '../../../../src/gossip/swim/wire-fields.ts';
 import { aliveOf, assertAbove, EngineUnderTest, EPOCH, partsIn, recordOf } from './engine-under-test.ts';
 
 const DAY_MS = 86_400_000;

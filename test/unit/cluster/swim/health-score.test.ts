@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HealthScore } from '../../../../src/cluster/swim/health.ts';
+import { HealthScore } from '../../../../src/gossip/swim/health.ts';
 
 test('a healthy node probes at its normal pace', () => {
   assert.equal(new HealthScore(8).scale(1000), 1000);

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import type { SwimEffect } from '../../../../src/cluster/swim/effects.ts';
-import { type Part, writeHeader, writePart } from '../../../../src/cluster/swim/messages.ts';
+import type { SwimEffect } from '../../../../src/gossip/swim/effects.ts';
+import { type Part, writeHeader, writePart } from '../../../../src/gossip/swim/messages.ts';
 import { addressesOf, aliveOf, assertAbove, EngineUnderTest, EPOCH, partsIn, sentIn } from './engine-under-test.ts';
 
 describe('a ping', () => {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { SwimEffect } from '../../../../src/cluster/swim/effects.ts';
-import type { JoinReply, JoinRequest, MemberRecord } from '../../../../src/cluster/swim/exchange.ts';
-import { MAX_DIRECT_GREETINGS } from '../../../../src/cluster/swim/join.ts';
-import type { NodeInfo } from '../../../../src/cluster/swim/node-info.ts';
+import type { SwimEffect } from '../../../../src/gossip/swim/effects.ts';
+import type { JoinReply, JoinRequest, MemberRecord } from '../../../../src/gossip/swim/exchange.ts';
+import { MAX_DIRECT_GREETINGS } from '../../../../src/gossip/swim/join.ts';
+import type { NodeInfo } from '../../../../src/gossip/swim/node-info.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import {
   addressesOf,

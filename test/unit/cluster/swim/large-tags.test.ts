@@ -3,12 +3,13 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, MalformedBytesError } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
+import type { Codec } from '../../../../src/codecs/layout/method.ts';
 import {
   type TagsReply,
   type TagsRequest,
   tagsReplyCodec,
   tagsRequestCodec,
-} from '../../../../src/cluster/swim/exchange.ts';
+} from '../../../../src/gossip/swim/exchange.ts';
 import {
   decodeTags,
   encodeTags,
@@ -20,8 +21,7 @@ import {
   readAnnouncedTags,
   tagBytes,
   writeAnnouncedTags,
-} from '../../../../src/cluster/swim/tags.ts';
-import type { Codec } from '../../../../src/rpc/wire/method.ts';
+} from '../../../../src/gossip/swim/tags.ts';
 import { nodeIds, plain, tagSets } from './arbitraries.ts';
 import { hashTags } from './engine-under-test.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { LIFEGUARD_PARTS, type LifeguardPart } from '../../../../src/cluster/swim/health.ts';
-import type { PingPart } from '../../../../src/cluster/swim/messages.ts';
+import { LIFEGUARD_PARTS, type LifeguardPart } from '../../../../src/gossip/swim/health.ts';
+import type { PingPart } from '../../../../src/gossip/swim/messages.ts';
 import { EngineUnderTest, EPOCH, partsIn, sentIn } from './engine-under-test.ts';
 
 /** What each part of Lifeguard changes, in numbers: once with it and once without. */

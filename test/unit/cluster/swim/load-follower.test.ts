@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { MAX_FOLLOWED_NODES } from '../../../../src/cluster/swim/load-follower.ts';
+import { MAX_FOLLOWED_NODES } from '../../../../src/gossip/swim/load-follower.ts';
 import { EngineUnderTest, EPOCH, partsIn } from './engine-under-test.ts';
 
 /** Ids of that many nodes. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LossEstimate } from '../../../../src/cluster/swim/loss-estimate.ts';
+import { LossEstimate } from '../../../../src/gossip/swim/loss-estimate.ts';
 import { aliveOf, EngineUnderTest, partsIn } from './engine-under-test.ts';
 
 test('without loss an update is sent no more often', () => {

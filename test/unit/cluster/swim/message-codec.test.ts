@@ -10,7 +10,7 @@ import {
   readDatagram,
   writeHeader,
   writePart,
-} from '../../../../src/cluster/swim/messages.ts';
+} from '../../../../src/gossip/swim/messages.ts';
 import { addresses, epochs, nodeIds, plain, tagSets, uint32s } from './arbitraries.ts';
 
 const HEADER: DatagramHeader = { nodeId: 'sender', epoch: 1_700_000_000_000, load: 3 };

@@ -7,7 +7,7 @@ import {
   STATE_RANK,
   stateFromRank,
   supersedes,
-} from '../../../../src/cluster/swim/node-info.ts';
+} from '../../../../src/gossip/swim/node-info.ts';
 
 const STATES: readonly NodeState[] = ['alive', 'suspect', 'failed', 'left'];
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { PartitionDetector } from '../../../../src/cluster/failure-detector/partition.ts';
-import { resolveSwimSettings } from '../../../../src/cluster/swim/settings.ts';
+import { PartitionDetector } from '../../../../src/gossip/failure-detector/partition.ts';
+import { resolveSwimSettings } from '../../../../src/gossip/swim/settings.ts';
 import { aliveOf, EngineUnderTest, EPOCH, eventsIn, partsIn } from './engine-under-test.ts';
 
 const LOST = ['b', 'c', 'd', 'e', 'f', 'g', 'h', 'i', 'j'];

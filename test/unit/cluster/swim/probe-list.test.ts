@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { createMember, MemberTable } from '../../../../src/cluster/swim/member.ts';
-import { ProbeList } from '../../../../src/cluster/swim/probe-list.ts';
+import { createMember, MemberTable } from '../../../../src/gossip/swim/member.ts';
+import { ProbeList } from '../../../../src/gossip/swim/probe-list.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { recordOf } from './engine-under-test.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { SwimEffect } from '../../../../src/cluster/swim/effects.ts';
-import type { PingPart } from '../../../../src/cluster/swim/messages.ts';
+import type { SwimEffect } from '../../../../src/gossip/swim/effects.ts';
+import type { PingPart } from '../../../../src/gossip/swim/messages.ts';
 import { addressesOf, EngineUnderTest, EPOCH, partsIn, sentIn } from './engine-under-test.ts';
 
 const PROBE = ['probe', 'probeDirect', 'probeVerdict'] as const;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RoundTripWindow } from '../../../../src/cluster/swim/prober.ts';
+import { RoundTripWindow } from '../../../../src/gossip/swim/prober.ts';
 
 test('the longest timeout applies until enough was measured', () => {
   const window = new RoundTripWindow();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { announcesClosing, splitServices, withClosing, withServices } from '../../../../src/cluster/swim/services.ts';
-import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from '../../../../src/cluster/swim/tags.ts';
+import { announcesClosing, splitServices, withClosing, withServices } from '../../../../src/gossip/swim/services.ts';
+import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from '../../../../src/gossip/swim/tags.ts';
 
 describe('the announced services', () => {
   it('are left out once they would take the tags above the byte limit', () => {

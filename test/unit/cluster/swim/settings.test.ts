@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { resolveSwimSettings, type SwimSettingsOptions } from '../../../../src/cluster/swim/settings.ts';
-import { expectTags, hasSameTags } from '../../../../src/cluster/swim/tags.ts';
-import { expectAddress, expectNodeId } from '../../../../src/cluster/swim/wire-fields.ts';
+import { resolveSwimSettings, type SwimSettingsOptions } from '../../../../src/gossip/swim/settings.ts';
+import { expectTags, hasSameTags } from '../../../../src/gossip/swim/tags.ts';
+import { expectAddress, expectNodeId } from '../../../../src/gossip/swim/wire-fields.ts';
 
 test('the defaults are those of a data centre', () => {
   const settings = resolveSwimSettings();

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { resolveSwimSettings } from '../../../../src/cluster/swim/settings.ts';
+import { resolveSwimSettings } from '../../../../src/gossip/swim/settings.ts';
 import {
   confirmationsNeeded,
   Suspicion,
   suspicionMinMs,
   suspicionTimeoutMs,
-} from '../../../../src/cluster/swim/suspicion.ts';
+} from '../../../../src/gossip/swim/suspicion.ts';
 
 describe('the length of a suspicion with the defaults (4 times 1 s, at most 6 times that)', () => {
   for (const { nodes, minS, maxS } of [

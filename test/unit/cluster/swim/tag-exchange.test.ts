@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { SwimEffect } from '../../../../src/cluster/swim/effects.ts';
-import type { AlivePart } from '../../../../src/cluster/swim/messages.ts';
-import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
-import { encodeTags, ownTags, type TagsReference } from '../../../../src/cluster/swim/tags.ts';
+import type { SwimEffect } from '../../../../src/gossip/swim/effects.ts';
+import type { AlivePart } from '../../../../src/gossip/swim/messages.ts';
+import type { Tags } from '../../../../src/gossip/swim/node-info.ts';
+import { encodeTags, ownTags, type TagsReference } from '../../../../src/gossip/swim/tags.ts';
 import { aliveOf, EngineUnderTest, EPOCH, eventsIn, hashTags, partsIn, recordOf } from './engine-under-test.ts';
 
 type Fetch = Extract<SwimEffect, { readonly kind: 'fetchTags' }>;

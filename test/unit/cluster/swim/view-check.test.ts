@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import { PhiDetector } from '../../../../src/cluster/failure-detector/phi.ts';
-import { readServiceLoads } from '../../../../src/cluster/swim/service-loads.ts';
+import { PhiDetector } from '../../../../src/gossip/failure-detector/phi.ts';
+import { readServiceLoads } from '../../../../src/gossip/swim/service-loads.ts';
 import { aliveOf, EngineUnderTest, EPOCH, partsIn, recordOf, sentIn } from './engine-under-test.ts';
 
 const ping = (viewChecksum) => ({ kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH, viewChecksum });

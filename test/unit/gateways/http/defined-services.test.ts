@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../../src/index.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { startPair } from '../../../support/test-pair.ts';
 

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import { z } from 'zod';
+import type { StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { defineService } from '../../../../src/index.ts';
-import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
 
 const bytes = z.instanceof(Uint8Array);
 const BYTES = Uint8Array.of(1, 2, 3);

@@ -3,9 +3,9 @@ import { describe, it } from 'node:test';
 import * as v from 'valibot';
 import { z as z4 } from 'zod';
 import { z } from 'zod/v3';
+import type { StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { defineService, stream } from '../../../../src/index.ts';
-import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
 
 const version = z.coerce.string();
 const price = z4.number().transform(String);

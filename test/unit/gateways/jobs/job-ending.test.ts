@@ -8,7 +8,7 @@ import {
   KEY_MOVED_KEY,
   RpcError,
 } from '../../../../src/base/errors/rpc-error.ts';
-import { endingAfter, goesFirst, INTERRUPTED, mayStart } from '../../../../src/gateways/jobs/job-ending.ts';
+import { endingAfter, goesFirst, INTERRUPTED, mayStart } from '../../../../src/jobs/job-ending.ts';
 import { methodMismatch } from '../../../../src/rpc/engine/served-methods.ts';
 
 const ONCE = { isIdempotent: false, hasResume: false, maxAttempts: undefined, items: 0, losses: 0, pauses: 0 };

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { AffinityChoice } from '../../../../src/cluster/pool/routing/affinity.ts';
 import { readModelBody } from '../../../../src/gateways/models/dialects/model-body.ts';
 import { readPrompt } from '../../../../src/gateways/models/dialects/prompt.ts';
 import { INFERENCE_ROUTES } from '../../../../src/gateways/models/dialects/routes.ts';
+import { AffinityChoice } from '../../../../src/pool/routing/affinity.ts';
 import type { AnyJson } from '../../../support/mock-model-server.ts';
 import { withLoads } from '../../cluster/pool/routing/candidates.ts';
 

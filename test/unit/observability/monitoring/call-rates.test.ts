@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { rateRows } from '../../../../src/cli/cluster-text.ts';
-import { tableLines } from '../../../../src/cli/screen.ts';
+import { rateRows } from '../../../../src/cli/operator/cluster-text.ts';
+import { tableLines } from '../../../../src/cli/terminal/screen.ts';
 import type { CallReport, MethodReport } from '../../../../src/cluster/admin/admin-protocol.ts';
 import { ratesBetween } from '../../../../src/observability/monitoring/call-rates.ts';
 

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { REASONS } from '../../../../src/base/errors/reasons.ts';
-import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import { HttpGateway } from '../../../../src/http.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
 import { Server } from '../../../../src/node/server.ts';
 import { METRICS } from '../../../../src/observability/monitoring/metrics.ts';
 import { prometheusName } from '../../../../src/observability/monitoring/prometheus-text.ts';
+import { ClusterClient } from '../../../../src/pool/client/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/pool/workers/worker-registry.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 import { modelAndCertificateMetrics } from '../../../support/model-metrics.ts';

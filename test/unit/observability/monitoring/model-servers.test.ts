@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import { serviceRows } from '../../../../src/cli/cluster-text.ts';
+import { serviceRows } from '../../../../src/cli/operator/cluster-text.ts';
 import {
   type CallReport,
   type NodeStatus,
@@ -10,9 +10,9 @@ import {
 } from '../../../../src/cluster/admin/admin-protocol.ts';
 import { labelOf, modelServerOf } from '../../../../src/cluster/admin/model-server-status.ts';
 import { MODEL_TAG_PREFIX, PATH_TAG_PREFIX } from '../../../../src/cluster/admin/model-tags.ts';
-import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
 import { poolFetch } from '../../../../src/gateways/models/gateway/pool-fetch.ts';
 import { relayMethod } from '../../../../src/gateways/models/relay/relay-method.ts';
+import type { Tags } from '../../../../src/gossip/swim/node-info.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
 import { activityBetween } from '../../../../src/observability/monitoring/node-activity.ts';
 import { type Overview, overviewOf } from '../../../../src/observability/monitoring/overview.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
+import type { Tags } from '../../../../src/gossip/swim/node-info.ts';
 import { Server } from '../../../../src/node/server.ts';
 import { type ScrapeTarget, ScrapeTargets } from '../../../../src/observability/monitoring/scrape-targets.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';

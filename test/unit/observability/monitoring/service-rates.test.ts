@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import { serviceRows } from '../../../../src/cli/cluster-text.ts';
-import { tableLines } from '../../../../src/cli/screen.ts';
+import { serviceRows } from '../../../../src/cli/operator/cluster-text.ts';
+import { tableLines } from '../../../../src/cli/terminal/screen.ts';
 import { type CallReport, reportMethod } from '../../../../src/cluster/admin/admin-protocol.ts';
 import { metricsText } from '../../../../src/node/metrics-text.ts';
 import { ratesBetween } from '../../../../src/observability/monitoring/call-rates.ts';

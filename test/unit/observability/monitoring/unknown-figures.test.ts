@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { rateRows, serviceRows } from '../../../../src/cli/cluster-text.ts';
-import { tableLines } from '../../../../src/cli/screen.ts';
+import { rateRows, serviceRows } from '../../../../src/cli/operator/cluster-text.ts';
+import { tableLines } from '../../../../src/cli/terminal/screen.ts';
 import type { CallReport } from '../../../../src/cluster/admin/admin-protocol.ts';
 import { JOB_QUEUE_FIELDS, numbersOf } from '../../../../src/rpc/meters/job-stats.ts';
 import { ScriptedDashboard } from '../../../support/scripted-dashboard.ts';

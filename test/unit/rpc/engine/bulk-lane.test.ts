@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { type AnyMethod, rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { ClientCall } from '../../../../src/rpc/engine/client-calls.ts';
 import { FrameFlag, FrameType } from '../../../../src/rpc/wire/frame.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { type AnyMethod, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, frameOf, helloFrame, requestFrame } from '../../../support/call-pair.ts';
 import type { FakeLane } from '../../../support/fake-wire.ts';
 

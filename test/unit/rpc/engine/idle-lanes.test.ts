@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { type AnyMethod, rawMethod } from '../../../../src/codecs/layout/method.ts';
 import type { CallConnection } from '../../../../src/rpc/engine/connection.ts';
 import { FrameBuffer, FrameFlag } from '../../../../src/rpc/wire/frame.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { type AnyMethod, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { FuzzCall } from '../../../fuzz/fuzz-calls.ts';
 import { CallPair, helloFrame, requestFrame } from '../../../support/call-pair.ts';
 import { isCollected } from '../../../support/collect-garbage.ts';

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { ClientCall } from '../../../../src/rpc/engine/client-calls.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, type CallPairOptions, frameOf } from '../../../support/call-pair.ts';
 import type { FakeLane } from '../../../support/fake-wire.ts';
 

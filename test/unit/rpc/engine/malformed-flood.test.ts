@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { MalformedBytesError } from '../../../../src/base/util/byte-reader.ts';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { FrameFlag } from '../../../../src/rpc/wire/frame.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, helloFrame, requestFrame } from '../../../support/call-pair.ts';
 
 describe('a flood of malformed requests from one connection', () => {

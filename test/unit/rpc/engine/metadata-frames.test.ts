@@ -3,10 +3,10 @@ import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import type { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
+import { type MethodKind, rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { ClientCall } from '../../../../src/rpc/engine/client-calls.ts';
 import { FrameFlag, FrameType } from '../../../../src/rpc/wire/frame.ts';
 import { type Metadata, NO_METADATA, writeMetadata } from '../../../../src/rpc/wire/metadata.ts';
-import { type MethodKind, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, frameOf, helloFrame } from '../../../support/call-pair.ts';
 
 describe('metadata from a server', () => {

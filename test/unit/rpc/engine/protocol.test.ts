@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import type { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { type AnyMethod, rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { Admission } from '../../../../src/rpc/engine/admission.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../../../src/rpc/engine/call-settings.ts';
 import { ClientCall, ClientCalls } from '../../../../src/rpc/engine/client-calls.ts';
@@ -11,7 +12,6 @@ import { ServerCalls } from '../../../../src/rpc/engine/server-calls.ts';
 import { FrameBuffer, FrameFlag, FrameType } from '../../../../src/rpc/wire/frame.ts';
 import { type Hello, writeMethod } from '../../../../src/rpc/wire/hello.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { type AnyMethod, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { addHello } from '../../../support/call-pair.ts';
 import { FakeWire } from '../../../support/fake-wire.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { MethodRegistration } from '../../../../src/rpc/service.ts';
+import { type AnyMethod, rawMethod } from '../../../../src/codecs/layout/method.ts';
+import type { MethodRegistration } from '../../../../src/rpc/services/service.ts';
 import { FrameFlag, FrameType } from '../../../../src/rpc/wire/frame.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { type AnyMethod, rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { FuzzCall } from '../../../fuzz/fuzz-calls.ts';
 import { CallPair, frameOf, helloFrame, requestFrame } from '../../../support/call-pair.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { FrameFlag } from '../../../../src/rpc/wire/frame.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, helloFrame, requestFrame } from '../../../support/call-pair.ts';
 
 describe('a retired connection', () => {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { rawMethod } from '../../../../src/codecs/layout/method.ts';
 import { ClientCall } from '../../../../src/rpc/engine/client-calls.ts';
 import { CloseCode } from '../../../../src/rpc/engine/close-code.ts';
 import { NO_METADATA } from '../../../../src/rpc/wire/metadata.ts';
-import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { CallPair, helloFrame } from '../../../support/call-pair.ts';
 
 describe('a client that keeps more small requests in flight than its transport takes', () => {

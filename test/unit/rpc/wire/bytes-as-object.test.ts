@@ -5,7 +5,7 @@ import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import { requestCodec, type StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
+import { requestCodec, type StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 import { encode } from '../../../support/codec-checks.ts';
 
 const bytes = Buffer.alloc(20_000, 7);

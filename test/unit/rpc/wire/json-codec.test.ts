@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { jsonCodec, jsonList, jsonProperty, jsonText } from '../../../../src/rpc/wire/values/json.ts';
+import { jsonCodec, jsonList, jsonProperty, jsonText } from '../../../../src/codecs/binary/json.ts';
 
 const codec = jsonCodec<unknown>(
   (value) => value,

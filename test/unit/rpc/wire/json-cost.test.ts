@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { methodText } from '../../../../src/cli/layout-text.ts';
-import { toDynamicMethod } from '../../../../src/rpc/wire/dynamic/dynamic-method.ts';
+import { methodText } from '../../../../src/cli/calls/layout-text.ts';
+import { toDynamicMethod } from '../../../../src/codecs/json/dynamic-method.ts';
 import { encode } from '../../../support/codec-checks.ts';
 
 describe('converting JSON into a request', () => {

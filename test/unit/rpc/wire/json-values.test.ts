@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { dateJson, toDate } from '../../../../src/rpc/wire/dynamic/json-dates.ts';
-import { toJson } from '../../../../src/rpc/wire/dynamic/json-scalars.ts';
+import { dateJson, toDate } from '../../../../src/codecs/json/json-dates.ts';
+import { toJson } from '../../../../src/codecs/json/json-scalars.ts';
 
 const between = (min, max) => fc.date({ min: new Date(min), max: new Date(max), noInvalidDate: true });
 const dates = fc.oneof(

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import type { Codec } from '../../../../src/rpc/wire/method.ts';
-import { readAny, writeAny } from '../../../../src/rpc/wire/values/any.ts';
-import { jsonCodec } from '../../../../src/rpc/wire/values/json.ts';
+import { readAny, writeAny } from '../../../../src/codecs/binary/any.ts';
+import { jsonCodec } from '../../../../src/codecs/binary/json.ts';
+import type { Codec } from '../../../../src/codecs/layout/method.ts';
 import { encode } from '../../../support/codec-checks.ts';
 import { methodsOf } from '../../../support/emit-model.ts';
 import { scalarModel } from '../../../support/model-types.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { rawUnaryMethod } from '../../../../src/rpc/wire/method.ts';
+import { rawUnaryMethod } from '../../../../src/codecs/layout/method.ts';
 
 describe('the descriptor of a raw method', () => {
   it('is kept for the latest 4,096 names only', () => {

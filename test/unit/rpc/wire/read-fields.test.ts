@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { readFields, readForm, readQuery } from '../../../../src/rpc/wire/dynamic/read-fields.ts';
+import { readFields, readForm, readQuery } from '../../../../src/codecs/json/read-fields.ts';
 
 describe('a request that is made from fields', () => {
   it('parses its layout once, however many fields there are', () => {

@@ -3,9 +3,9 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { methodText } from '../../../../src/cli/layout-text.ts';
-import { layoutOf } from '../../../../src/rpc/wire/schema-layout.ts';
-import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
+import { methodText } from '../../../../src/cli/calls/layout-text.ts';
+import { layoutOf } from '../../../../src/codecs/schemas/schema-layout.ts';
+import type { StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 
 describe('the types of a service without generated code', () => {
   const scalars = {

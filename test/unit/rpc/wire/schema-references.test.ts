@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { z as z3 } from 'zod/v3';
+import { readQuery } from '../../../../src/codecs/json/read-fields.ts';
+import type { StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 import { JsonMethod } from '../../../../src/gateways/http/json-method.ts';
-import { defineService } from '../../../../src/rpc/defined-service.ts';
-import { readQuery } from '../../../../src/rpc/wire/dynamic/read-fields.ts';
-import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
+import { defineService } from '../../../../src/rpc/services/defined-service.ts';
 
 const at = new Date(1_000);
 const Day = z.date().meta({ id: 'a/b c' });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader, MalformedBytesError } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { readShortAscii, readText, SHORT_ASCII, writeText } from '../../../../src/rpc/wire/values/text.ts';
+import { readShortAscii, readText, SHORT_ASCII, writeText } from '../../../../src/codecs/binary/text.ts';
 
 const ALPHABET = 'The quick brown fox jumps over the lazy dog, 0123456789.';
 

@@ -4,7 +4,7 @@ import { runInNewContext } from 'node:vm';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
-import { requestCodec, responseCodec, type StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
+import { requestCodec, responseCodec, type StandardSchema } from '../../../../src/codecs/schemas/standard-schema.ts';
 import { encode } from '../../../support/codec-checks.ts';
 
 function receive(schema: StandardSchema, value: unknown): unknown {

@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, MalformedBytesError } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { isLongerThan, isShorterThan, readText, writeText } from '../../../../src/rpc/wire/values/text.ts';
+import { isLongerThan, isShorterThan, readText, writeText } from '../../../../src/codecs/binary/text.ts';
 
 const texts = fc.array(
   fc.oneof(

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { createStrategy, type Strategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
+import { createStrategy, type Strategy } from '../../../../../src/pool/routing/strategies.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 import { chiSquare, countIds, withIds, withLoads } from './candidates.ts';
 

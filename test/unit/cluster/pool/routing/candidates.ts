@@ -1,4 +1,4 @@
-import type { Candidate } from '../../../../../src/cluster/pool/routing/candidate.ts';
+import type { Candidate } from '../../../../../src/pool/routing/candidate.ts';
 
 /** Candidates `w0`, `w1`, … that cost so much. */
 export function withLoads(...loads: readonly number[]): (Candidate & { callsInFlight: number; cost: number })[] {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { FairQueue } from '../../../../../src/cluster/pool/routing/fair-queue.ts';
+import { FairQueue } from '../../../../../src/pool/routing/fair-queue.ts';
 
 describe('a fair queue', () => {
   it('lets higher priorities go first and tenants take turns', () => {

@@ -1,7 +1,7 @@
 import type { Random } from '../../../../../src/base/interfaces/environment.ts';
-import type { NodeSource } from '../../../../../src/cluster/pool/routing/node-source.ts';
-import type { MembershipEvent } from '../../../../../src/cluster/swim/effects.ts';
-import type { NodeInfo, Tags } from '../../../../../src/cluster/swim/node-info.ts';
+import type { MembershipEvent } from '../../../../../src/gossip/swim/effects.ts';
+import type { NodeInfo, Tags } from '../../../../../src/gossip/swim/node-info.ts';
+import type { NodeSource } from '../../../../../src/pool/routing/node-source.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 
 /** A node with everything that a test does not care about filled in: an alive worker. */

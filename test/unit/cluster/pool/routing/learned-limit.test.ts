@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { LearnedLimit } from '../../../../../src/cluster/pool/routing/learned-limit.ts';
+import { LearnedLimit } from '../../../../../src/pool/routing/learned-limit.ts';
 
 describe('the learned limit of a wait', () => {
   function lose(limit, count, { ageMs = 1_000, waitedMs = 500 } = {}) {

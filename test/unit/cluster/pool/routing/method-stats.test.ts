@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { CallTimes } from '../../../../../src/cluster/pool/routing/call-times.ts';
-import { type MethodStats, MethodStatsTable } from '../../../../../src/cluster/pool/routing/method-stats.ts';
-import { WorkerHealth } from '../../../../../src/cluster/pool/routing/worker-health.ts';
+import { CallTimes } from '../../../../../src/pool/routing/call-times.ts';
+import { type MethodStats, MethodStatsTable } from '../../../../../src/pool/routing/method-stats.ts';
+import { WorkerHealth } from '../../../../../src/pool/routing/worker-health.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 
 describe('the history of a method', () => {

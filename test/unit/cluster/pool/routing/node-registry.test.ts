@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { NodeRegistry } from '../../../../../src/cluster/pool/routing/node-registry.ts';
+import { NodeRegistry } from '../../../../../src/pool/routing/node-registry.ts';
 import { FakeMembership, node } from './fake-membership.ts';
 
 describe('a NodeRegistry', () => {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { NodeInfo } from '../../../../../src/gossip/swim/node-info.ts';
 import {
   type Address,
   addressedWorkers,
@@ -7,10 +8,9 @@ import {
   type PickFilters,
   type Workers,
   workerAt,
-} from '../../../../../src/cluster/pool/routing/pick.ts';
-import { createWorker } from '../../../../../src/cluster/pool/routing/worker.ts';
-import { WorkerRegistry } from '../../../../../src/cluster/pool/worker-registry.ts';
-import type { NodeInfo } from '../../../../../src/cluster/swim/node-info.ts';
+} from '../../../../../src/pool/routing/pick.ts';
+import { createWorker } from '../../../../../src/pool/routing/worker.ts';
+import { WorkerRegistry } from '../../../../../src/pool/workers/worker-registry.ts';
 import { FakeMembership, node } from './fake-membership.ts';
 
 const workers = (ids: string) => [...ids].map((id) => createWorker(node(id), () => undefined));

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { crc32 } from 'node:zlib';
-import { AffinityChoice } from '../../../../../src/cluster/pool/routing/affinity.ts';
-import type { Candidate } from '../../../../../src/cluster/pool/routing/candidate.ts';
-import { hashPrompt, SentPrompts } from '../../../../../src/cluster/pool/routing/sent-prompts.ts';
+import { AffinityChoice } from '../../../../../src/pool/routing/affinity.ts';
+import type { Candidate } from '../../../../../src/pool/routing/candidate.ts';
+import { hashPrompt, SentPrompts } from '../../../../../src/pool/routing/sent-prompts.ts';
 import { withLoads } from './candidates.ts';
 
 const chat = (system: string, question: string): string =>

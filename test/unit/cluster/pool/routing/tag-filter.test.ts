@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { RpcError } from '../../../../../src/base/errors/rpc-error.ts';
-import { parseTagFilter, type TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
+import { parseTagFilter, type TagFilterInput } from '../../../../../src/pool/routing/tag-filter.ts';
 
 const worker = { role: 'worker', zone: 'eu', label: 'worker 1' };
 

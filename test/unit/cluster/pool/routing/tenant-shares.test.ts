@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { TenantShares } from '../../../../../src/cluster/pool/routing/tenant-shares.ts';
+import { TenantShares } from '../../../../../src/pool/routing/tenant-shares.ts';
 
 describe('the shares of tenants without a call', () => {
   it("keep a tenant's lead while many others come and go, and are limited in number", () => {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import type { LoadBalancer, LoadReport } from '../../../../../src/cluster/pool/routing/node-source.ts';
-import { createStrategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../../src/cluster/pool/worker-registry.ts';
-import type { NodeInfo } from '../../../../../src/cluster/swim/node-info.ts';
+import type { NodeInfo } from '../../../../../src/gossip/swim/node-info.ts';
+import type { LoadBalancer, LoadReport } from '../../../../../src/pool/routing/node-source.ts';
+import { createStrategy } from '../../../../../src/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../../src/pool/workers/worker-registry.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 import { FakeMembership, node } from './fake-membership.ts';
 import { setUp } from './worker-registry-setup.ts';

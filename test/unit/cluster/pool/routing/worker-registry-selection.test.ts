@@ -1,13 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import {
-  createStrategy,
-  type Strategy,
-  type StrategyName,
-} from '../../../../../src/cluster/pool/routing/strategies.ts';
-import type { TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
-import { WorkerRegistry } from '../../../../../src/cluster/pool/worker-registry.ts';
+import { createStrategy, type Strategy, type StrategyName } from '../../../../../src/pool/routing/strategies.ts';
+import type { TagFilterInput } from '../../../../../src/pool/routing/tag-filter.ts';
+import { WorkerRegistry } from '../../../../../src/pool/workers/worker-registry.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 import { FakeMembership, node } from './fake-membership.ts';
 import { refusal, setUp } from './worker-registry-setup.ts';

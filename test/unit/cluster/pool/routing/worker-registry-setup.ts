@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { RpcError } from '../../../../../src/base/errors/rpc-error.ts';
-import type { Candidate } from '../../../../../src/cluster/pool/routing/candidate.ts';
-import type { Strategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
-import type { TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
-import type { WorkerEvent } from '../../../../../src/cluster/pool/routing/worker.ts';
+import type { NodeInfo } from '../../../../../src/gossip/swim/node-info.ts';
+import type { Candidate } from '../../../../../src/pool/routing/candidate.ts';
+import type { Strategy } from '../../../../../src/pool/routing/strategies.ts';
+import type { TagFilterInput } from '../../../../../src/pool/routing/tag-filter.ts';
+import type { WorkerEvent } from '../../../../../src/pool/routing/worker.ts';
 import {
   type SelectOptions,
   WorkerRegistry,
   type WorkerRegistryOptions,
-} from '../../../../../src/cluster/pool/worker-registry.ts';
-import type { NodeInfo } from '../../../../../src/cluster/swim/node-info.ts';
+} from '../../../../../src/pool/workers/worker-registry.ts';
 import { FakeMembership } from './fake-membership.ts';
 
 /** Takes the first candidate, and keeps what it was offered. */

@@ -10,7 +10,7 @@ import {
   MAX_LAYOUT_DEPTH,
   readLayoutField,
   readLayoutType,
-} from '../../../../../src/rpc/wire/type-layout/layout.ts';
+} from '../../../../../src/codecs/layout/layout.ts';
 
 const name = fc.oneof(
   fc.constantFrom('id', 'list', 'true', 'null', 'content-type', '', "it's", '"', '0', '#', '-x'),
