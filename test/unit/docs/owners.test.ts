@@ -4,7 +4,7 @@ import { hashText } from '../../../src/base/util/hash-text.ts';
 import { mix } from '../../../src/pool/routing/rendezvous.ts';
 import { KeyOwners } from '../../../src/pool/workers/key-owners.ts';
 import { WorkerRegistry } from '../../../src/pool/workers/worker-registry.ts';
-import { FakeMembership, node } from '../cluster/pool/routing/fake-membership.ts';
+import { FakeMembership, node } from '../pool/routing/fake-membership.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 describe('the test vectors of owners in protocol.md', () => {

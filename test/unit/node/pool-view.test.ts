@@ -11,7 +11,7 @@ import { OutsideDemand } from '../../../src/rpc/meters/outside-demand.ts';
 import { FakeClock } from '../../../src/testing.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { OutsideCluster } from '../../support/outside-cluster.ts';
-import { node } from '../cluster/pool/routing/fake-membership.ts';
+import { node } from '../pool/routing/fake-membership.ts';
 
 const RAW_VIEW = rawMethod(poolViewMethod.name, 'bidirectional');
 const status = { clusterName: 'default', certificatesNameNodes: true, hasQuorum: true, expelled: [] };

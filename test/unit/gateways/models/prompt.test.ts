@@ -5,7 +5,7 @@ import { readPrompt } from '../../../../src/gateways/models/dialects/prompt.ts';
 import { INFERENCE_ROUTES } from '../../../../src/gateways/models/dialects/routes.ts';
 import { AffinityChoice } from '../../../../src/pool/routing/affinity.ts';
 import type { AnyJson } from '../../../support/mock-model-server.ts';
-import { withLoads } from '../../cluster/pool/routing/candidates.ts';
+import { withLoads } from '../../pool/routing/candidates.ts';
 
 function promptOf(path: string, body: object, indent = 0) {
   const format: AnyJson = INFERENCE_ROUTES.get(path)?.dialect.prompt;
