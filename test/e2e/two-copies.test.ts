@@ -9,7 +9,7 @@ import { after, before, describe, it } from 'node:test';
 import { buildSync } from 'esbuild';
 
 const ROOT = join(import.meta.dirname, '../..');
-const PREVIOUS_RELEASE = '7f33962f';
+const PREVIOUS_RELEASE = '93f88b32';
 
 const SCENARIOS = {
   service: 'a service and its client work on the nodes of the other copy',

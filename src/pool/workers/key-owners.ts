@@ -78,7 +78,7 @@ export class KeyOwners {
       const currentFingerprint = this.#ownersFingerprint();
       if (currentFingerprint === knownFingerprint) return;
       knownFingerprint = currentFingerprint;
-      Promise.resolve(callListener(listener, (key) => this.ownerOf(key), false)).catch(this.#logFailure);
+      Promise.resolve(listener((key) => this.ownerOf(key))).catch(this.#logFailure);
     });
     return () => {
       unsubscribeKeys?.();
@@ -87,7 +87,7 @@ export class KeyOwners {
   }
 
   #toSubscription(listener: OwnersListener): KeySubscription {
-    const notifyListener: KeySubscription['tell'] = async (holderOf, isStale) => {
+    const notifyListener: KeySubscription['tell'] = async (holderOf) => {
       const ownerOf = (key: string): Worker | undefined => {
         const keyHolder = holderOf(toKeyString(key));
         if (keyHolder === undefined) return undefined;
@@ -102,7 +102,7 @@ export class KeyOwners {
             : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}),
         );
       };
-      await callListener(listener, ownerOf, isStale);
+      await listener(ownerOf);
     };
     return {
       workerFilter: this.#registry.workerFilter,
@@ -127,14 +127,6 @@ export class KeyOwners {
   #ownersFingerprint(): string {
     return JSON.stringify(this.#pool.updated().owners.map(({ nodeId, epoch }) => [nodeId, epoch]));
   }
-}
-
-/**
- * A wrapper or a default value can hide a listener's second parameter from the check in
- * `subscribe`. Without `isStale`, such a listener would save outdated state over newer data.
- */
-function callListener(listener: OwnersListener, ownerOf: Parameters<OwnersListener>[0], isStale: boolean): unknown {
-  return Reflect.apply(listener, undefined, [ownerOf, { isStale }]);
 }
 
 /**

@@ -78,10 +78,7 @@ export interface KeySubscription {
   readonly workerFilter: TagFilter;
   readonly filter: TagFilter | undefined;
   /** Runs the listener, and rejects if the listener fails. */
-  tell(
-    ownerOf: (key: string) => Pick<NodeInfo, 'nodeId' | 'epoch' | 'address' | 'tags'> | undefined,
-    isStale: boolean,
-  ): Promise<void>;
+  tell(ownerOf: (key: string) => Pick<NodeInfo, 'nodeId' | 'epoch' | 'address' | 'tags'> | undefined): Promise<void>;
 }
 
 /**

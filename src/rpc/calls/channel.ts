@@ -147,11 +147,11 @@ export interface AttemptPolicy {
  * names skips them.
  * @internal
  */
-export const ATTEMPT_POLICY: unique symbol = Symbol.for('rpcnet.attemptPolicy');
+export const ATTEMPT_POLICY: unique symbol = Symbol('rpcnet.attemptPolicy');
 /** @internal */
-export const RESUME_REASON: unique symbol = Symbol.for('rpcnet.resumeReason');
+export const RESUME_REASON: unique symbol = Symbol('rpcnet.resumeReason');
 /** @internal */
-export const ON_RESEND: unique symbol = Symbol.for('rpcnet.onResend');
+export const ON_RESEND: unique symbol = Symbol('rpcnet.onResend');
 
 /** Each copy of this package has its own key, and ignores that of another. @internal */
 export const SENT_REQUEST: unique symbol = Symbol('rpcnet.sentRequest');

@@ -129,10 +129,9 @@ describe('the metrics of jobs', TOGETHER, () => {
     assert.equal(sumOf([scene.node], 'jobs_failed_submissions_total'), 1);
   });
 
-  it('come from this version, although a process of 0.10.0 holds the lease', LIMITED, async (t) => {
+  it('add up all tenants, and only the ends of the last hour', LIMITED, async (t) => {
     const scene = await startScene(t, MONITORED);
     const keyPrefix = `${scene.prefix}-jobs:${studio.methods.charge.name}:`;
-    await scene.redis.call('SET', `${keyPrefix}reporter`, 'an-id-without-a-time');
     // More tenants than one survey adds up, and ends that are 2 minutes and 2 hours old.
     const counts = JSON.stringify({ queued: 0, held: 2, running: 1 });
     await scene.redis.call('HSET', `${keyPrefix}tenants`, ...range(1_500).flatMap((index) => [`"${index}"`, counts]));

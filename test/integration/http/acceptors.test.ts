@@ -197,11 +197,11 @@ describe("a gateway's HTTP server without acceptors", NEEDS_ACCEPTORS, () => {
   it('serves clients without the native module', () =>
     assertServesAlone({ engine: '/no/such/file.node' }, { reason: 'QUIC' }));
 
-  it('serves clients with a native module of 0.7.0, which cannot duplicate sockets', async (t) => {
+  it('serves clients with a native module that cannot duplicate sockets, as on macOS', async (t) => {
     const folder = mkdtempSync(join(tmpdir(), 'rpcnet-acceptors-'));
     t.after(() => rmSync(folder, { recursive: true }));
-    writeFileSync(join(folder, 'older.cjs'), 'module.exports = { QuicEngine: class {}, QuicIdentity: class {} };');
-    await assertServesAlone({ engine: join(folder, 'older.cjs') }, { reason: 'cannot duplicate sockets' });
+    writeFileSync(join(folder, 'engine.cjs'), 'module.exports = { QuicEngine: class {}, QuicIdentity: class {} };');
+    await assertServesAlone({ engine: join(folder, 'engine.cjs') }, { reason: 'cannot duplicate sockets' });
   });
 
   it('serves clients in a worker of node:cluster that shares the socket', () =>

@@ -143,7 +143,7 @@ describe('a worker', () => {
     assert.deepEqual([owner, rooms.toldStale], [frozen, [frozen]]);
   });
 
-  it('that shuts down while it is cut off gets isStale, because it may have been replaced', async () => {
+  it('that shuts down while it is cut off drops its rooms as stale, because it may have been replaced', async () => {
     const rooms = await RoomsCluster.start('abc', { saveMs: 5 });
     await rooms.run(rooms.writeAll());
     rooms.cut(['a']);

@@ -16,16 +16,18 @@ describe('a listener of onOwnersChange with a second parameter', () => {
     }
   });
 
-  it('still learns that its state is stale if a wrapper hides the parameter', async () => {
+  it('gets no second argument behind a wrapper, and owns no key once its state is stale', async () => {
     const rooms = await RoomsCluster.start('abc');
-    const changes: unknown[] = [];
-    rooms.nodes.get('a').workers.onOwnersChange('Rooms', (...args: unknown[]) => changes.push(args[1]));
+    const runs: unknown[] = [];
+    rooms.nodes.get('a').workers.onOwnersChange('Rooms', (...[ownerOf, ...rest]) => {
+      runs.push({ rest, ownsKeys: rooms.keys.some((key) => ownerOf(key)?.nodeId === 'a') });
+    });
     await rooms.network.advance(100);
     rooms.network.freeze('a');
     await rooms.run(rooms.writeAll());
     rooms.network.thaw('a');
     await rooms.network.advance(5_000);
-    assert.deepEqual(changes.slice(0, 2), [{ isStale: false }, { isStale: true }]);
+    assert.deepEqual(runs.slice(0, 2), [{ rest: [], ownsKeys: true }, { rest: [], ownsKeys: false }]);
   });
 });
 

@@ -15,7 +15,7 @@ describe('a planned change of the owners', () => {
     'a worker loses its role': (rooms) => rooms.nodes.get('a').cluster.removeTag('role'),
     'a server of enableCluster joins': async (rooms) => {
       const runtime = rooms.network.host('c');
-      const { service, listener } = rooms.program('c', runtime.clock);
+      const { service, listener } = rooms.program('c', runtime);
       const server = new Server({ cert: 'x', key: 'x', ca: 'x', runtime }).register(service);
       await server.listen('c:1');
       const cluster = await server.enableCluster({ nodeId: 'c', seeds: ['g1:1'], tags: { role: 'worker' } });

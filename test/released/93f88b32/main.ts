@@ -1,4 +1,4 @@
-// Written for 7f33962f (0.9.0) and frozen: it must compile and run with later versions.
+// Written for 93f88b32 (0.11.0) and frozen: it must compile and run with later versions.
 import assert from 'node:assert/strict';
 import { batched, createDevelopmentCertificates, type Interceptor, RpcError } from 'rpcnet';
 import { type HttpClientError, httpClient } from 'rpcnet/browser';
