@@ -71,6 +71,11 @@ export interface ClusterCall {
   readonly prefer?: (() => readonly NodeIds[]) | undefined;
   /** Returns what the call should wait for if no worker is free. Default: `worker`. */
   readonly waitPolicy?: (() => WaitPolicy) | undefined;
+  /**
+   * The name of an additional entry in `ServiceMeters` that records this call's wait for a worker.
+   * The wait is also recorded under the call's service.
+   */
+  readonly meterName?: string | undefined;
   /** Called when the call starts waiting for a worker. */
   readonly onWait?: (() => void) | undefined;
   /**

@@ -2,7 +2,7 @@ import { KEY_HASH_KEY, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AnyMethod } from '../../codecs/layout/method.ts';
 import type { Tags } from '../../gossip/swim/node-info.ts';
 import { hasSameTags } from '../../gossip/swim/tags.ts';
-import { SENT_REQUEST } from '../../rpc/calls/channel.ts';
+import { SENT_REQUEST } from '../../rpc/calls/internal-options.ts';
 import { findSimilarService } from '../../rpc/runtime/mistakes.ts';
 import type { ServiceCapacity } from '../queue/service-capacity.ts';
 import type { CallTimes } from '../routing/call-times.ts';

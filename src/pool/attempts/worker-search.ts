@@ -18,6 +18,7 @@ export interface SearchingCall {
   readonly policy: RetryPolicy;
   readonly prefer?: ClusterCall['prefer'];
   readonly waitPolicy?: ClusterCall['waitPolicy'];
+  readonly meterName?: ClusterCall['meterName'];
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly maxAttempts: number;

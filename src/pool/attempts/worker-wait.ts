@@ -178,8 +178,8 @@ export class WorkerWait {
    */
   #beginDemand(since: number | undefined): void {
     const { context, method } = this.#route;
-    const { options } = this.#call;
-    const endWait = context.telemetry.beginWait({ method, options }, since);
+    const { options, meterName } = this.#call;
+    const endWait = context.telemetry.beginWait({ method, options }, since, meterName);
     const leaveQueue = this.#recordWaiting(options.priority ?? 0);
     this.#waitInShare(this.#route.shareOf(tenantOf(options)));
     this.#endDemand = () => {

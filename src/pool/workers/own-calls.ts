@@ -5,7 +5,8 @@ import { type AnySignal, onAbort } from '../../base/util/abort.ts';
 import { type Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../../rpc/calls/call-signal.ts';
-import { type CallOptions, SENT_REQUEST } from '../../rpc/calls/channel.ts';
+import type { CallOptions } from '../../rpc/calls/channel.ts';
+import { SENT_REQUEST } from '../../rpc/calls/internal-options.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**

@@ -2,7 +2,7 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { Connection } from '../../base/interfaces/transport.ts';
 import { isActive, type NodeInfo, type NodeState } from '../../gossip/swim/node-info.ts';
-import type { CallHandle } from '../../rpc/calls/channel.ts';
+import type { CallHandle } from '../../rpc/calls/internal-options.ts';
 import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import { type CandidatePool, isMatch } from '../routing/candidates.ts';
 import type { Worker, WorkerEvent } from '../routing/worker.ts';

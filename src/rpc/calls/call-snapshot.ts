@@ -7,8 +7,9 @@ import { streamsRequests } from '../streams/iteration.ts';
 import { SourcedRequests } from '../streams/request-source.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import { signalOf, withSignal } from './call-signal.ts';
-import { type CallOptions, NO_OPTIONS, PUBLIC_OPTIONS, SENT_REQUEST } from './channel.ts';
+import { type CallOptions, NO_OPTIONS, PUBLIC_OPTIONS } from './channel.ts';
 import { snapshotUser } from './identity.ts';
+import { SENT_REQUEST } from './internal-options.ts';
 import { type RecordOptions, SentRequest } from './sent-request.ts';
 
 /**

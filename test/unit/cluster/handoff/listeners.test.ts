@@ -27,7 +27,10 @@ describe('a listener of onOwnersChange with a second parameter', () => {
     await rooms.run(rooms.writeAll());
     rooms.network.thaw('a');
     await rooms.network.advance(5_000);
-    assert.deepEqual(runs.slice(0, 2), [{ rest: [], ownsKeys: true }, { rest: [], ownsKeys: false }]);
+    assert.deepEqual(runs.slice(0, 2), [
+      { rest: [], ownsKeys: true },
+      { rest: [], ownsKeys: false },
+    ]);
   });
 });
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { waitFor } from '../../../../src/base/util/wait.ts';
 import { type CallContext, RpcError } from '../../../../src/index.ts';
-import { ATTEMPT_POLICY } from '../../../../src/rpc/calls/channel.ts';
+import { ATTEMPT_POLICY } from '../../../../src/rpc/calls/internal-options.ts';
 import { Cache, collect, Mesh } from '../../../support/mesh.ts';
 
 type Client = ReturnType<typeof Cache.client>;
