@@ -3,16 +3,16 @@ import { serviceOf } from '../../rpc/services/reflection.ts';
 import type { HostServer } from '../settings/host-server.ts';
 
 /** What a node reads from its server to report its load. */
-export type LoadedServer = Pick<HostServer, 'inFlight' | 'inFlightByMethod' | 'services'>;
+export type LoadedServer = Pick<HostServer, 'inFlight' | 'admission' | 'registry'>;
 
 /**
  * Returns the calls in flight for each of the busiest services. Returns undefined for a server with
  * at most one service, because its total load has the same information.
  */
-export function serviceLoadsOf({ services, inFlightByMethod }: LoadedServer): ServiceLoads | undefined {
-  if (services.length <= 1) return undefined;
+export function serviceLoadsOf({ admission, registry }: LoadedServer): ServiceLoads | undefined {
+  if (registry.names.length <= 1) return undefined;
   const loadsByService = new Map<string, number>();
-  for (const [method, { inFlight }] of inFlightByMethod)
+  for (const [method, { inFlight }] of admission.byMethod)
     if (inFlight > 0) loadsByService.set(serviceOf(method), (loadsByService.get(serviceOf(method)) ?? 0) + inFlight);
   return [...loadsByService]
     .map(([service, load]) => ({ hash: serviceHash(service), load }))

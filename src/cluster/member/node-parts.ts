@@ -61,7 +61,7 @@ export class NodeParts {
     this.#nodeId = nodeId;
     const ownCertificate = new OwnCertificate(server, settings);
     expectTags(settings.tags);
-    const tags = withServices(withClosing(settings.tags, false), server.services);
+    const tags = withServices(withClosing(settings.tags, false), server.registry.names);
     const swim = createSwim(settings, runtime, { gossipAddress, tags });
     this.swim = swim;
     const cipher = new GossipCipher(clusterName);

@@ -76,7 +76,7 @@ export class ReadOnlyMode {
 
   #setReason(reason: string | undefined): void {
     const { server } = this.#options;
-    if (reason !== this.#readOnlyReason) server.setReadOnly(reason);
+    if (reason !== this.#readOnlyReason) server.admission.setReadOnly(reason);
     this.#readOnlyReason = reason;
     const shouldLog = reason !== undefined && this.#startupPhase !== 'joining';
     if (shouldLog === this.#isLogged) return;

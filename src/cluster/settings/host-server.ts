@@ -1,12 +1,13 @@
 import type { Peer, Transport } from '../../base/interfaces/transport.ts';
 import type { NodeInfo } from '../../gossip/swim/node-info.ts';
-import type { CallLimit } from '../../rpc/engine/call-limit.ts';
+import type { Admission } from '../../rpc/engine/admission.ts';
 import type { ServerCall } from '../../rpc/engine/server-call.ts';
 import type { CallMeter } from '../../rpc/meters/call-meter.ts';
 import type { CallTap } from '../../rpc/meters/call-tap.ts';
 import type { ServiceMeters } from '../../rpc/meters/service-meter.ts';
 import type { Runtime } from '../../rpc/runtime/runtime.ts';
 import type { ServerSettings } from '../../rpc/server/server-options.ts';
+import type { ServiceRegistry } from '../../rpc/server/service-registry.ts';
 import type { ServerHealth } from '../../rpc/services/health.ts';
 import type { MethodRegistration } from '../../rpc/services/service.ts';
 import type { ChainEnd } from '../../transports/certs/chain-end.ts';
@@ -17,14 +18,9 @@ export interface HostServer extends ServerReadings {
   readonly adminAddress: string | undefined;
   readonly isFirstAtAddress: boolean;
   readonly transport: Transport;
-  readonly services: readonly string[];
-  readonly inFlightByMethod: ReadonlyMap<string, { readonly inFlight: number }>;
-  readonly keyedServices: ReadonlySet<string>;
   readonly isReadOnly: boolean;
-  readonly capacities: ReadonlyMap<string, number>;
   readonly windingDown: AbortSignal;
   registerMethod(registration: MethodRegistration): unknown;
-  setReadOnly(because: string | undefined): void;
   refuseExpelled(isExpelled: (peer: Peer) => boolean): void;
   fingerprintsSeenBy(peer: Peer): readonly string[];
 }
@@ -41,8 +37,8 @@ export interface ServerReadings {
   readonly isCounting: boolean;
   readonly inFlight: number;
   readonly connectionCount: number;
-  readonly limits: ReadonlyMap<string, Pick<CallLimit, 'inFlight' | 'capacity'>>;
-  readonly stuckHandlers: ReadonlyMap<string, number>;
+  readonly admission: Admission;
+  readonly registry: ServiceRegistry;
   readonly cluster: { localNodeId(): string; node(nodeId: string): NodeInfo | undefined } | undefined;
   runningCalls(): readonly ServerCall[];
 }

@@ -7,9 +7,11 @@ import type { HostServer } from './host-server.ts';
  * Returns the tags that a server publishes for its callers. They contain its capacities, so that
  * callers queue the calls that exceed them, and the services that are not ready.
  */
-export function serverTags({ settings: { maxServerCalls }, capacities, health }: HostServer): Tags {
+export function serverTags({ settings: { maxServerCalls }, registry, health }: HostServer): Tags {
   return {
-    ...Object.fromEntries([...capacities].map(([service, capacity]) => [`capacity.${service}`, String(capacity)])),
+    ...Object.fromEntries(
+      [...registry.capacities].map(([service, capacity]) => [`capacity.${service}`, String(capacity)]),
+    ),
     ...(maxServerCalls !== DEFAULT_MAX_SERVER_CALLS && { capacity: String(maxServerCalls) }),
     ...readinessTags(health),
   };

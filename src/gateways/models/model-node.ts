@@ -57,7 +57,7 @@ export function nodeOptions(
  */
 export function showModels({ server, cluster }: ClusterNode): void {
   server.serviceMeters.slots.add(() => {
-    const { inFlight: used = 0, capacity = 0 } = server.limits.get(MODEL_SERVICE) ?? {};
+    const { inFlight: used = 0, capacity = 0 } = server.registry.limits.get(MODEL_SERVICE) ?? {};
     const isReady = server.health.notServing.every((service) => service !== '' && service !== MODEL_SERVICE);
     const modelTagKeys = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) =>
       key.startsWith(MODEL_TAG_PREFIX),

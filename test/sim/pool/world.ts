@@ -135,9 +135,9 @@ export class World {
   async #makeReadOnly(process: Process, forMs: number): Promise<void> {
     const until = this.history.now + forMs;
     process.readOnlyUntil = Math.max(process.readOnlyUntil, until);
-    process.node!.server.setReadOnly('the plan says so');
+    process.node!.server.admission.setReadOnly('the plan says so');
     await this.sleep(forMs);
-    if (process.readOnlyUntil === until) process.node!.server.setReadOnly(undefined);
+    if (process.readOnlyUntil === until) process.node!.server.admission.setReadOnly(undefined);
   }
 
   async #break(process: Process, { kind, forMs = 0, from }: PlannedFault & { kind: HardKind }): Promise<void> {

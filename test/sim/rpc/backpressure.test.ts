@@ -362,7 +362,7 @@ async function start(options: Partial<ServerOptions> = {}) {
   const connect = (): Client => new Client('server:1', { ...identity, runtime: network.host('client') });
   const client = connect();
   await network.run(client.connect());
-  const { memory } = server;
+  const { memory } = server.admission;
   let peakBytes = 0;
   const add = memory.add.bind(memory);
   Object.assign(memory, {

@@ -10,12 +10,12 @@ describe('docs/reference/call-options.md', () => {
   });
 });
 
-/** Reads the source, because tests run without a type check, and only a comment says that a member is internal. */
+/** Reads the source, because tests run without a type check. */
 function publicMembersOf(name: string): string[] {
   const body = new RegExp(`^export interface ${name}\\b.*?^}`, 'ms').exec(
     readDocument('src/rpc/calls/channel.ts'),
   )?.[0];
   assert.ok(body, `There is no interface ${name}`);
-  const members = body.matchAll(/^ {2}(\/\*\*.*?\*\/\s+)?(?:readonly )?(\w+)\??[:(<]/gms);
-  return [...members].flatMap(([, comment = '', member = '']) => (comment.includes('@internal') ? [] : member));
+  const members = body.matchAll(/^ {2}(?:readonly )?(\w+)\??[:(<]/gm);
+  return Array.from(members, ([, member = '']) => member);
 }

@@ -63,7 +63,7 @@ function tuningOf(profile: 'lan' | 'wan' | 'local'): Record<string, unknown> {
   const server = {
     address: 'a:1',
     settings: { clientAuth: 'require' },
-    capacities: new Map(),
+    registry: { capacities: new Map() },
     health: { notServing: [] },
   } as unknown as Server;
   const { swim, phi, partition, keyRotationIntervalMs, eventCoalesceMs } = resolveClusterOptions(server, { profile });

@@ -48,7 +48,7 @@ describe('the log at level debug', () => {
     await network.advance(1_000);
     const client = new ClusterClient(new WorkerRegistry(director.cluster));
     await network.run(client.callWorker('W.who', EMPTY));
-    worker.server.setReadOnly('the test says so');
+    worker.server.admission.setReadOnly('the test says so');
     await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role=worker', { timeoutMs: 500 })));
     const calls = lines.filter((line) => line.startsWith('call ended'));
     assert.match(calls[0] ?? '', /^call ended method=W.who workers="any tags" worker=w0 attempts=1 ms=[\d.]+ code=OK$/);

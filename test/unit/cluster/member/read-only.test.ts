@@ -145,10 +145,10 @@ describe('a seed with readOnlyWithoutQuorum that starts alone', () => {
 describe('a cluster client whose worker is read-only', () => {
   it('sends calls to another, also such that are not idempotent', async () => {
     const { network, client, workers } = await callers();
-    workers[0]?.server.setReadOnly('it is being tested');
+    workers[0]?.server.admission.setReadOnly('it is being tested');
     for (let i = 0; i < 12; i++)
       assert.equal(String(await network.run(client.callWorker('W.who', EMPTY, 'role=worker'))), 'w1');
-    workers[0]?.server.setReadOnly(undefined);
+    workers[0]?.server.admission.setReadOnly(undefined);
     await network.advance(2_000);
     assert.deepEqual(await whoAnswers(network, client), ['w0', 'w1'], 'and soon to both, when it takes them again');
   });
@@ -161,7 +161,7 @@ describe('a cluster client whose worker is read-only', () => {
       };
       server.registerMethod({ kind: 'serverStreaming', method: rawMethod('W.stream', 'serverStreaming'), handle });
     }
-    workers[1]?.server.setReadOnly('it is being tested');
+    workers[1]?.server.admission.setReadOnly('it is being tested');
     for (let i = 0; i < 6; i++) {
       const items = client.channel('role=worker').stream(rawMethod('W.stream', 'serverStreaming'), EMPTY);
       assert.equal(String((await network.run(items.next())).value), 'w0');
@@ -171,7 +171,7 @@ describe('a cluster client whose worker is read-only', () => {
 
   it('fails with the reason when there is no other', async () => {
     const { network, client, workers } = await callers();
-    for (const { server } of workers) server.setReadOnly('it is being tested');
+    for (const { server } of workers) server.admission.setReadOnly('it is being tested');
     await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role=worker')), {
       code: 'UNAVAILABLE',
       notTaken: true,
@@ -200,13 +200,13 @@ describe('a cluster client whose worker is read-only', () => {
 
   it('does not hold its refusals against it', async () => {
     const { network, client, workers } = await callers();
-    for (const { server } of workers) server.setReadOnly('it is being tested');
+    for (const { server } of workers) server.admission.setReadOnly('it is being tested');
     for (let i = 0; i < 10; i++)
       await network.run(
         client.callWorker('W.who', EMPTY, 'role=worker').catch(() => undefined),
         120_000,
       );
-    for (const { server } of workers) server.setReadOnly(undefined);
+    for (const { server } of workers) server.admission.setReadOnly(undefined);
     await network.advance(2_000);
     assert.deepEqual(await whoAnswers(network, client), ['w0', 'w1']);
   });

@@ -121,7 +121,7 @@ describe('a cluster client', () => {
       unreachableWorkers: [],
       waitingCalls: 0,
     });
-    worker.server.setReadOnly('the test says so');
+    worker.server.admission.setReadOnly('the test says so');
     for (let i = 0; i < 10; i++) await network.run(client.callWorker('W.who', Buffer.alloc(0)));
     const { attempts, ejectedWorkers } = client.stats();
     assert.equal(attempts.first, 20);

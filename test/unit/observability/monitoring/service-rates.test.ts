@@ -54,7 +54,7 @@ describe('a full pool', () => {
     await pool.network.advance(100);
     for (const workers of [pool.workers, other]) for (let i = 0; i < 4; i++) void pool.read({ most: 1, workers });
     const { total, flows } = await looking;
-    assert.ok(total.callsPerSecond > 0 && pool.servers[0]?.refusals.has('serviceFull'));
+    assert.ok(total.callsPerSecond > 0 && pool.servers[0]?.admission.refusals.has('serviceFull'));
     assert.deepEqual([total.failedShare, ...flows.map(({ failedShare }) => failedShare)], [0, 0, 0]);
   });
 

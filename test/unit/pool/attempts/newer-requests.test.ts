@@ -111,7 +111,7 @@ describe('a request that only a newer schema accepts', () => {
 
   for (const [trouble, cause] of Object.entries({
     'never gets ready': (mesh: Mesh) => mesh.nodes.b!.server.health.set('', 'NOT_SERVING'),
-    'is read-only': (mesh: Mesh) => mesh.nodes.b!.server.setReadOnly('a test'),
+    'is read-only': (mesh: Mesh) => mesh.nodes.b!.server.admission.setReadOnly('a test'),
     'has fallen silent': (mesh: Mesh) => mesh.network.crash('b'),
   }))
     it(`names its field beside a worker that ${trouble}`, async () => {

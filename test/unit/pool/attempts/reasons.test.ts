@@ -124,7 +124,7 @@ const POOL_SCENARIOS = {
     await pool.call(2);
   },
   async worker_paused(pool) {
-    pool.nodes.w0.server.setReadOnly('a test');
+    pool.nodes.w0.server.admission.setReadOnly('a test');
     await pool.call(2);
   },
   async method_missing(pool) {
@@ -333,7 +333,7 @@ describe('the log of ejections', () => {
   it('shows a pause and its end', async () => {
     const pool = await start();
     await POOL_SCENARIOS.worker_paused(pool);
-    pool.nodes.w0.server.setReadOnly(undefined);
+    pool.nodes.w0.server.admission.setReadOnly(undefined);
     await pool.network.advance(5_000);
     await pool.call(2);
     const [[{ reason, pauseMs }], [{ endedBy, durationMs }]] = [linesOf(pool, EJECTED), linesOf(pool, ENDED)];

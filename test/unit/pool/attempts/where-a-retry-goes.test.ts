@@ -109,7 +109,7 @@ describe('a retry', () => {
 
   it('goes back to the worker that failed it, and not to one that has asked for a pause', async () => {
     const { pool, bad, calls } = await twoWorkers({ workers: FIRST });
-    bad.server.setReadOnly('a test');
+    bad.server.admission.setReadOnly('a test');
     await pool.network.run(calls.call('flaky'));
     assert.deepEqual(pool.runs, ['good', 'good']);
   });
@@ -122,10 +122,10 @@ describe('a retry', () => {
       const call = (options = {}) =>
         caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true, ...options });
       state.fault = FAULTS.throws;
-      good.server.setReadOnly('a test');
+      good.server.admission.setReadOnly('a test');
       if (isKnown) await assert.rejects(pool.network.run(call({ nodeId: 'good', timeoutMs: 100 })));
       // This is earlier than the end of the shortest pause that a read-only server asks for.
-      pool.network.clock.schedule(300, () => good.server.setReadOnly(undefined));
+      pool.network.clock.schedule(300, () => good.server.admission.setReadOnly(undefined));
       assert.equal(String(await pool.network.run(call())), 'good');
       assert.deepEqual(pool.runs, ['bad', 'good']);
     });
@@ -133,24 +133,24 @@ describe('a retry', () => {
   it('waits for one pause of a read-only worker, and for more only with its last attempt', async () => {
     const { pool, state, caller, good } = await twoWorkers({ workers: FIRST });
     state.fault = FAULTS.throws;
-    good.server.setReadOnly('a test');
+    good.server.admission.setReadOnly('a test');
     const call = caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true });
     await pool.network.advance(2_500);
     assert.deepEqual(pool.runs, ['bad', 'bad']);
-    good.server.setReadOnly(undefined);
+    good.server.admission.setReadOnly(undefined);
     assert.equal(String(await pool.network.run(call)), 'good');
   });
 
   it('with a short deadline keeps all of its attempts beside a read-only worker', async () => {
     const { pool, state, good, calls } = await twoWorkers({ workers: FIRST });
-    good.server.setReadOnly('a test');
+    good.server.admission.setReadOnly('a test');
     state.fault = async () => pool.runs.length < 3 && FAULTS.throws();
     assert.equal(String(await pool.network.run(calls.call('plain'))), 'bad');
   });
 
   it('without a deadline waits only a few seconds for a worker that stays read-only', async () => {
     const { pool, caller, bad } = await twoWorkers({ workers: { ...FIRST, maxAttempts: 2 } });
-    bad.server.setReadOnly('a test');
+    bad.server.admission.setReadOnly('a test');
     await pool.network.run(
       caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }),
       5_500,
@@ -188,7 +188,7 @@ describe('a call that a worker has refused', () => {
     good.cluster.removeTag('role');
     await pool.network.advance(1_000);
     await pool.network.run(calls.call('plain'));
-    bad.server.setReadOnly('a test');
+    bad.server.admission.setReadOnly('a test');
     pool.network.freeze('bad');
     const call = calls.call('plain');
     good.cluster.setTag('role', 'worker');

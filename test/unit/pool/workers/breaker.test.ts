@@ -26,10 +26,10 @@ describe('a worker that throws', () => {
 describe('a worker that asks for a pause', () => {
   it('is not asked by the next calls, and gets calls again after the pause', async () => {
     const { network, client, workers, callsAt, call } = await twoWorkers();
-    workers[0].server.setReadOnly('it has no quorum');
+    workers[0].server.admission.setReadOnly('it has no quorum');
     await call(10);
     assert.equal(client.stats().attempts.failover, 1);
-    workers[0].server.setReadOnly(undefined);
+    workers[0].server.admission.setReadOnly(undefined);
     await network.advance(10_000);
     await call(10);
     assert.equal(callsAt.w0, 5);

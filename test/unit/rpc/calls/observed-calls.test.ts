@@ -88,11 +88,11 @@ describe('calls that are counted', () => {
     await network.advance(10);
     await assert.rejects(network.run(client.callRaw('Test.end', EMPTY)), { code: 'RESOURCE_EXHAUSTED' });
     await network.run(running);
-    server.setReadOnly('the test says so');
+    server.admission.setReadOnly('the test says so');
     await assert.rejects(network.run(client.callRaw('Test.end', EMPTY)), { code: 'UNAVAILABLE' });
-    server.setReadOnly(undefined);
+    server.admission.setReadOnly(undefined);
     await assert.rejects(network.run(client.callRaw('Test.unknown', EMPTY)), { code: 'UNIMPLEMENTED' });
-    assert.deepEqual(Object.fromEntries(server.refusals), { serverFull: 1, readOnly: 1, unknownMethod: 1 });
+    assert.deepEqual(Object.fromEntries(server.admission.refusals), { serverFull: 1, readOnly: 1, unknownMethod: 1 });
     assert.deepEqual(countsOf(server.meter), { 'Test.sleep': { OK: 1 } });
   });
 

@@ -18,17 +18,17 @@ describe('a server that is read-only', () => {
   for (const kind of KINDS) {
     it(`refuses a ${kind} call unseen, says why, and that it is safe to send elsewhere`, async () => {
       const { network, client, server, ran } = await started();
-      server.setReadOnly('it is being tested');
+      server.admission.setReadOnly('it is being tested');
       await assert.rejects(network.run(call(client, kind, false)), isRefusal(`Test.${kind}`));
       assert.deepEqual(ran, []);
       assert.equal(server.inFlight, 0);
-      server.setReadOnly(undefined);
+      server.admission.setReadOnly(undefined);
       assert.equal(await network.run(call(client, kind, false)), '2', 'and takes it again afterwards');
     });
 
     it(`serves a ${kind} call of a method that is marked safe`, async () => {
       const { network, client, server } = await started();
-      server.setReadOnly('it is being tested');
+      server.admission.setReadOnly('it is being tested');
       assert.equal(await network.run(call(client, kind, true)), '2');
     });
   }
@@ -39,7 +39,7 @@ describe('a server that is read-only', () => {
     network.setConditions({ latencyMs: 10 });
     const refused = assert.rejects(client.callRaw('Test.unary', Buffer.alloc(4_000_000)), isRefusal('Test.unary'));
     await network.advance(15);
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     await network.run(refused);
     assert.deepEqual(ran, []);
   });
@@ -50,7 +50,7 @@ describe('a server that is read-only', () => {
     const items = client.stream(rawMethod('Test.bidirectional', 'bidirectional'), requests)[Symbol.asyncIterator]();
     give('1');
     assert.equal(String((await network.run(items.next())).value), 're 1');
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     give('2');
     assert.equal(String((await network.run(items.next())).value), 're 2');
     give(undefined);
@@ -60,7 +60,7 @@ describe('a server that is read-only', () => {
   it('still answers health checks, health watches and reflection', async () => {
     const { network, client, server } = await started();
     server.register(healthService(server.health)).register(reflectionService(() => []));
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     assert.equal(await network.run(new HealthClient(client).check()), 'SERVING');
     const first = await network.run(new HealthClient(client).watch().next());
     assert.equal(first.value, 'SERVING');
@@ -75,7 +75,7 @@ describe('a server that is read-only', () => {
     server.register(
       computeService({ processTask: unused, upload: unused, chat: unused, ping: unused, watch: async function* () {} }),
     );
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     const request = { taskId: 't', data: new Uint8Array(1) };
     await assert.rejects(
       network.run(client.unary(computeMethods.processTask, request)),
@@ -87,14 +87,14 @@ describe('a server that is read-only', () => {
 
   it('refuses an unknown method as unknown', async () => {
     const { network, client, server } = await started();
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     await assert.rejects(network.run(client.callRaw('Test.missing', Buffer.alloc(0))), { code: 'UNIMPLEMENTED' });
   });
 
   it('serves a raw method that was registered as safe', async () => {
     const { network, client, server } = await started();
     server.registerRaw('Test.read', () => Buffer.from('read'), { safe: true });
-    server.setReadOnly('it is being tested');
+    server.admission.setReadOnly('it is being tested');
     assert.equal(String(await network.run(client.callRaw('Test.read', Buffer.alloc(0)))), 'read');
     assert.equal(server.isReadOnly, true);
   });
@@ -117,7 +117,7 @@ it('the reason of a refusal is not taken for a typed error of the service', asyn
     },
   });
   assert.equal(hasDetails(await caught(), reason), true);
-  server.setReadOnly('it is being tested');
+  server.admission.setReadOnly('it is being tested');
   const refusal = await caught();
   assert.deepEqual((refusal as RpcError).details, { reason: 'readOnly' });
   assert.equal(hasDetails(refusal, reason), false);
