@@ -26,9 +26,9 @@ describe('a project made by rpcnet init', () => {
       [
         'git clone URL rpcnet && cd rpcnet',
         'npm ci && npm run demo',
-        'npm test',
         'npx rpcnet init ../hello',
         'cd ../hello && npm run dev',
+        'npm test',
       ],
     );
   });
