@@ -113,7 +113,7 @@ export function checkEjection(history: History): void {
 }
 
 function checkEjectionAmong(history: History, calls: readonly Call[], [fault, another]: readonly Fault[]): void {
-  // pool.md: of the workers, the circuit breaker ejects "None while all of them fail".
+  // routing.md: of the workers, the circuit breaker ejects "None while all of them fail".
   if (fault?.kind !== 'sick' || another || calls.some(canFailAtWorker)) return;
   // pool.md: an ejected worker gets calls "if no other worker matches".
   const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));

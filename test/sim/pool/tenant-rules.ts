@@ -7,7 +7,7 @@ import { hasAddress, LIMITED_TENANT, serviceOf, streamsResponses } from './plan.
 import { isSameMethod, TRAVEL_MS } from './routing-rules.ts';
 
 /**
- * pool.md: "a free slot goes to the `tenant` with the fewest running calls. In a tie, the
+ * routing.md: "A free slot goes to the tenant with the fewest running calls. In a tie, the
  * slot goes to the tenant that has used the least extra worker time."
  * Judges what other tenants got while this call waited for its first run.
  */
@@ -52,8 +52,8 @@ function leadOf(begun: readonly Run[], own: readonly Call[], [from, to]: readonl
 }
 
 /**
- * pool.md: "A tenant that runs only streams, such as subscriptions, keeps its round-robin turn for
- * a call of another method."
+ * routing.md: "A tenant that runs only streams, such as subscriptions, keeps its round-robin turn
+ * for a call of another method."
  */
 function beganBesideStreams({ call, startedAt }: Run, calls: readonly Call[]): boolean {
   const running = surelyRunning(calls, startedAt);
