@@ -37,7 +37,9 @@ export interface ServerReadings {
   readonly isCounting: boolean;
   readonly inFlight: number;
   readonly connectionCount: number;
+  /** @internal */
   readonly admission: Admission;
+  /** @internal */
   readonly registry: ServiceRegistry;
   readonly cluster: { localNodeId(): string; node(nodeId: string): NodeInfo | undefined } | undefined;
   runningCalls(): readonly ServerCall[];

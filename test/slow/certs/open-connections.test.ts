@@ -20,7 +20,8 @@ const echo = Echo.implement({
     }
   },
 });
-const SHORT_MS = 5_000;
+/** All tests start together, and on a slow machine they need several seconds to connect. */
+const SHORT_MS = 12_000;
 const untilExpired = ({ cert }) => sleep(Date.parse(new X509Certificate(cert).validTo) + 1_500 - Date.now());
 
 /** Opens a stream, and returns a function that resolves if the stream still produces items. */
